@@ -22,7 +22,7 @@ from typing import Any
 from knarr import codec
 from knarr.client import ApiError, HttpClient, NotFound, Resource, load_kubeconfig
 from knarr.cluster import images
-from knarr.cluster.config import Config, bracketed, default_data_dir, load
+from knarr.cluster.config import Config, bracket_ipv6, default_data_dir, load
 from knarr.cluster.refusal import Refusal
 
 EXAMPLE = Path(__file__).with_name("examples") / "hello" / "hello.yaml"
@@ -51,7 +51,7 @@ async def main(config: Config) -> None:
         page = await page_through_dns(client, service_url)
         say(f"the page, fetched by a pod from {service_url}")
         port = (await client.get(RESOURCES["Service"], "hello", NAMESPACE))["spec"]["ports"][0]["nodePort"]
-        url = f"http://{bracketed(config.node_ip)}:{port}/"
+        url = f"http://{bracket_ipv6(config.node_ip)}:{port}/"
         if await page_from_host(url) != page:
             raise SystemExit(f"error: {url} shows another page than the Service's DNS name does")
         say(f"the same page from this host by NodePort {port}")

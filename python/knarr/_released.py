@@ -18,7 +18,7 @@ T = TypeVar("T")
 EARLIER: dict[object, Callable[..., Any] | tuple[int, tuple[str, ...]]] = {}
 
 
-def earlier_order(position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
+def accepts_legacy_order(position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
     """Let a class accept its old argument order, in which the positional arguments from `position` on were `names`.
     `when` detects the old order from the value at `position`."""
 
@@ -39,13 +39,13 @@ def earlier_order(position: int, *names: str, when: Callable[[Any], bool]) -> Ca
     return decorate
 
 
-def earlier_form(earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callable[P, R]]:
+def accepts_legacy_signature(earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Let a function accept its old signature: calls that match only `earlier` are forwarded to `earlier`."""
 
     def decorate(current: Callable[P, R]) -> Callable[P, R]:
         @functools.wraps(current)
         def either(*args: P.args, **kwargs: P.kwargs) -> R:
-            is_earlier = not _fits(current, args, kwargs) and _fits(earlier, args, kwargs)
+            is_earlier = not _accepts_arguments(current, args, kwargs) and _accepts_arguments(earlier, args, kwargs)
             return earlier(*args, **kwargs) if is_earlier else current(*args, **kwargs)
 
         EARLIER[either] = earlier
@@ -54,7 +54,7 @@ def earlier_form(earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callab
     return decorate
 
 
-def _fits(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+def _accepts_arguments(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
     try:
         inspect.signature(function).bind(*args, **kwargs)
     except TypeError:

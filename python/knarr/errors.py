@@ -116,22 +116,24 @@ class StatusError(Exception):
             message = f"{what} {quoted(name)} is forbidden: {why}"
         else:
             message = f"{what} is forbidden: {why}"
-        return Forbidden(message, _details(group, resource, name))
+        return Forbidden(message, _status_details(group, resource, name))
 
     @staticmethod
     def not_found(group: str, resource: str, name: str) -> NotFound:
-        return NotFound(f"{qualified(group, resource)} {quoted(name)} not found", _details(group, resource, name))
+        return NotFound(
+            f"{qualified(group, resource)} {quoted(name)} not found", _status_details(group, resource, name)
+        )
 
     @staticmethod
     def already_exists(group: str, resource: str, name: str) -> AlreadyExists:
         return AlreadyExists(
-            f"{qualified(group, resource)} {quoted(name)} already exists", _details(group, resource, name)
+            f"{qualified(group, resource)} {quoted(name)} already exists", _status_details(group, resource, name)
         )
 
     @staticmethod
     def conflict(group: str, resource: str, name: str, why: str) -> Conflict:
         message = f"Operation cannot be fulfilled on {qualified(group, resource)} {quoted(name)}: {why}"
-        return Conflict(message, _details(group, resource, name))
+        return Conflict(message, _status_details(group, resource, name))
 
     @staticmethod
     def apply_conflict(message: str, causes: Iterable[Object]) -> Conflict:
@@ -144,7 +146,7 @@ class StatusError(Exception):
             dict.fromkeys(f"{c['field']}: {c['message']}" if c.get("field") else str(c["message"]) for c in causes)
         )
         joined = texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]" if texts else "<nil>"
-        details = _details(group, kind, name) | ({"causes": list(causes)} if causes else {})
+        details = _status_details(group, kind, name) | ({"causes": list(causes)} if causes else {})
         return Invalid(f"{qualified(group, kind)} {quoted(name)} is invalid: {joined}", details)
 
     @staticmethod
@@ -159,7 +161,7 @@ class StatusError(Exception):
     @staticmethod
     def method_not_allowed(group: str, resource: str, action: str) -> MethodNotAllowed:
         message = f"{action} is not supported on resources of kind {quoted(qualified(group, resource))}"
-        return MethodNotAllowed(message, _details(group, resource, ""))
+        return MethodNotAllowed(message, _status_details(group, resource, ""))
 
     @staticmethod
     def not_acceptable(accepted: Sequence[str]) -> NotAcceptable:
@@ -192,7 +194,7 @@ class StatusError(Exception):
         what = qualified(group, resource)
         message = f"The {operation} operation against {what} could not be completed at this time, please try again."
         return ServerTimeout(
-            message, _details(group, resource, "") | ({"retryAfterSeconds": retry_after} if retry_after else {})
+            message, _status_details(group, resource, "") | ({"retryAfterSeconds": retry_after} if retry_after else {})
         )
 
     @staticmethod
@@ -209,7 +211,7 @@ class StatusError(Exception):
         return Invalid("the server rejected our request due to an error in our request", {})
 
 
-def _details(group: str, kind: str, name: str) -> Object:
+def _status_details(group: str, kind: str, name: str) -> Object:
     return {k: v for k, v in (("name", name), ("group", group), ("kind", kind)) if v}
 
 

@@ -26,7 +26,7 @@ _TOLERATED: Final = (
 _TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
-def daemon_spec(template: Mapping[str, Any], node: str = "") -> dict[str, Any]:
+def daemon_pod_spec(template: Mapping[str, Any], node: str = "") -> dict[str, Any]:
     """Return the pod spec for a DaemonSet's template, with the standard daemon tolerations added. If `node` is given,
     node affinity pins the pod to that node."""
     spec: dict[str, Any] = template.get("spec") or {}

@@ -120,9 +120,9 @@ class Member:
     def watch(self, prefix: str = "", since: int | None = None, seconds: float = WATCH_SECONDS) -> Iterator[Change]:
         """Yield each change under `prefix` after revision `since` (default: now), once and in order. Stops after
         `seconds` without a change. Any member can resume from the last revision. Raises TooOld."""
-        return self._changes(prefix, self.store.revision() if since is None else since, seconds)
+        return self._stream_changes(prefix, self.store.revision() if since is None else since, seconds)
 
-    def _changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
+    def _stream_changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
         while True:
             try:
                 changes, after = self.records.changes(after, *prefix_range(prefix), seconds)

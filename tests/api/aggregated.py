@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from knarr.cluster.pki import host_certificates
-from knarr.kits.crypto.certificates import Leaf
+from knarr.kits.crypto.certificates import CertificateSpec
 
 Object = dict[str, Any]
 SERVICE = "aggregated"
@@ -82,8 +82,8 @@ class Backend(ThreadingHTTPServer):
         self.seen: list[Seen] = []
         self.ended = threading.Event()
         authority, key = host_certificates.ensure_authority(directory)
-        host_certificates.ensure_leaf(
-            directory, Leaf("serving", SERVICE, names=(f"{SERVICE}.default.svc",)), authority, key
+        host_certificates.ensure_certificate(
+            directory, CertificateSpec("serving", SERVICE, names=(f"{SERVICE}.default.svc",)), authority, key
         )
         self.ca_bundle = base64.b64encode((directory / "ca.crt").read_bytes()).decode()
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -22,7 +22,7 @@ from typing import Any
 
 from knarr import Client, codec
 from knarr.cluster.pki import host_certificates
-from knarr.kits.crypto.certificates import Leaf
+from knarr.kits.crypto.certificates import CertificateSpec
 
 from tests.api import aggregated, webhooks
 from tests.support.peer import APISERVER, Peer
@@ -53,10 +53,10 @@ class Sender:
         self.port, self.pki, self.names = port, pki_dir, []
         self.contexts = {user: ssl.create_default_context(cafile=pki_dir / "ca.crt") for user in (None, *GROUPS)}
         for user, group in GROUPS.items():
-            self.contexts[user].load_cert_chain(*self.issue(Leaf(f"as-{user}", user, group)))
+            self.contexts[user].load_cert_chain(*self.issue(CertificateSpec(f"as-{user}", user, group)))
 
-    def issue(self, leaf: Leaf) -> tuple[Path, Path]:
-        host_certificates.ensure_leaf(self.pki, leaf, *host_certificates.ensure_authority(self.pki))
+    def issue(self, leaf: CertificateSpec) -> tuple[Path, Path]:
+        host_certificates.ensure_certificate(self.pki, leaf, *host_certificates.ensure_authority(self.pki))
         return self.pki / f"{leaf.file}.crt", self.pki / f"{leaf.file}.key"
 
     def connect(self, user: str | None) -> http.client.HTTPSConnection:
@@ -281,7 +281,7 @@ class Kubelet(BaseHTTPRequestHandler):
 @contextmanager
 def node(send: Sender) -> Iterator[None]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*send.issue(Leaf("n1", "system:node:n1", "system:nodes", ("n1", "127.0.0.1"))))
+    context.load_cert_chain(*send.issue(CertificateSpec("n1", "system:node:n1", "system:nodes", ("n1", "127.0.0.1"))))
     with ThreadingHTTPServer(("127.0.0.1", 0), Kubelet) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         status = {

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from knarr import _core
 from knarr.cluster.backup import backup_locations, backup_s3, backup_state, backups, snapshot_file, snapshots
-from knarr.cluster.config import Config, load, settle, write_private
+from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import parse
 from knarr.cluster.settings.setting import flag_of
@@ -47,7 +47,7 @@ def config(server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     finally:
         store.close()
     own = {"node_name": "a", "node_ip": "127.0.0.1", "snapshot_dir": f"s3://{BUCKET}/{tmp_path.name}/"}
-    made = settle(str(tmp_path / "data"), own | server.settings | {"snapshot_retention": 1})
+    made = resolve_config(str(tmp_path / "data"), own | server.settings | {"snapshot_retention": 1})
     made.save()
     for name in snapshot_file.KEYS:
         write_private(made.paths.data_dir / name, name.encode())
@@ -61,17 +61,17 @@ def key_of(backup: backup_state.Backup) -> str:
 
 def test_retention_deletes_only_its_own_old_backups(server: S3Server, config: Config, tmp_path: Path) -> None:
     config = dataclasses.replace(config, snapshot_retention=2)
-    replaced, old = (key_of(backups.make(config)) for _ in range(2))
+    replaced, old = (key_of(backups.create_backup(config)) for _ in range(2))
     foreign = f"{tmp_path.name}/knarr-a-20200101T000000Z.tar"
     server.store.put(replaced, b"now the administrator's")
     server.store.put(foreign, server.store.get(old).bytes())
-    kept = [key_of(backups.make(config)) for _ in range(3)][-2:]
+    kept = [key_of(backups.create_backup(config)) for _ in range(3)][-2:]
     assert server.keys(tmp_path.name) == sorted([replaced, foreign, *kept])
     assert not config.paths.backups.exists() and not any(config.paths.snapshot_scratch.iterdir())
 
 
 def test_the_status_says_when_the_last_backup_is_gone(server: S3Server, config: Config) -> None:
-    made = backups.make(config)
+    made = backups.create_backup(config)
     assert f"{made.path} (next in" in backup_status.lines(backup_status.status(config))[0]
     assert backup_state.newest_path(config) == made.path
     server.store.delete(key_of(made))
@@ -91,7 +91,7 @@ def test_the_status_says_when_the_last_backup_is_gone(server: S3Server, config: 
 def test_a_failure_is_named_and_deletes_nothing(
     server: S3Server, config: Config, tmp_path: Path, fault: str, message: str, hint: str
 ) -> None:
-    good = backups.make(config)
+    good = backups.create_backup(config)
     changes = {
         "key": {"snapshot_s3_credentials": credentials(tmp_path / "wrong", f"{SECRET}2")},
         "file": {"snapshot_s3_credentials": str(tmp_path / "missing")},
@@ -101,12 +101,12 @@ def test_a_failure_is_named_and_deletes_nothing(
     }
     broken = dataclasses.replace(config, **changes[fault])
     with pytest.raises(Refusal) as raised:
-        backups.make(broken)
+        backups.create_backup(broken)
     for error in (raised.value, backup_status.problem(backup_status.status(broken))):
         assert message in error.message and hint in error.hint and "\n" not in error.message
         assert SECRET not in error.text()
     assert server.keys(tmp_path.name) == [key_of(good)]
-    backups.make(config)
+    backups.create_backup(config)
     assert backup_status.problem(backup_status.status(config)) is None
 
 
@@ -121,7 +121,7 @@ def test_the_status_does_not_wait_for_a_silent_server(config: Config, monkeypatc
 def test_an_upload_that_was_not_verified_is_removed_and_replaces_nothing(
     server: S3Server, config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_killed: bool
 ) -> None:
-    good, pieces = backups.make(config), backup_s3.Bucket._pieces
+    good, pieces = backups.create_backup(config), backup_s3.Bucket._pieces
 
     def damage_first(bucket: backup_s3.Bucket, url) -> Iterator[bytes]:
         if is_killed:
@@ -131,15 +131,15 @@ def test_an_upload_that_was_not_verified_is_removed_and_replaces_nothing(
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt if is_killed else Refusal):
         patch.setattr(backup_s3.Bucket, "_pieces", damage_first)
-        backups.make(config)
+        backups.create_backup(config)
     assert backup_state.read(config).backups == (good,)
     assert key_of(good) in server.keys(tmp_path.name) and len(server.keys(tmp_path.name)) == 1 + is_killed
-    made = backups.make(config)
+    made = backups.create_backup(config)
     assert server.keys(tmp_path.name) == [key_of(made)]
 
 
 def test_a_damaged_or_missing_object_is_not_restored(server: S3Server, config: Config, tmp_path: Path) -> None:
-    made = backups.make(config)
+    made = backups.create_backup(config)
     server.store.put(key_of(made), bytes(server.store.get(key_of(made)).bytes()).replace(b'"by": "a"', b'"by": "b"'))
     flags = [f"{flag_of(name)}={value}" for name, value in server.settings.items()]
     (tmp_path / "tmp").mkdir()

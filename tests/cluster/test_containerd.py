@@ -22,7 +22,7 @@ from knarr.agent.host import mounts
 from knarr.agent.images.store import store_of
 from knarr.containerd import ArchiveError, Client, Container, Error, NotFound
 from knarr.containerd.api import task_events_pb2
-from knarr.containerd.archive import processors
+from knarr.containerd.archive import host_architectures
 from knarr.kits.oci import Archive, add_file
 
 from tests.cluster.agent.node import ROOT, config_for, images, own_containerd
@@ -170,7 +170,11 @@ def saved(path: Path, layers: int = 4) -> None:
                 add_file(layer, f"{number}/{each}", os.urandom(1 << 20))
         files[f"{number}/layer.tar"] = raw.getvalue()
         diff_ids.append(f"sha256:{hashlib.sha256(raw.getvalue()).hexdigest()}")
-    config = {"architecture": processors()[0], "os": "linux", "rootfs": {"type": "layers", "diff_ids": diff_ids}}
+    config = {
+        "architecture": host_architectures()[0],
+        "os": "linux",
+        "rootfs": {"type": "layers", "diff_ids": diff_ids},
+    }
     image = {"Config": "config.json", "RepoTags": ["example.com/large:1"], "Layers": list(files)}
     files |= {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps([image]).encode()}
     with tarfile.open(path, "w") as tar:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.refusal import Refusal
-from knarr.kits.crypto.certificates import key_hash, make_key, request
+from knarr.kits.crypto.certificates import create_signing_request, key_hash, make_key
 
 from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, run
 
@@ -167,7 +167,7 @@ def test_two_hosts_of_one_name_are_not_both_taken(master: Cluster, folder: Path)
 def test_no_host_is_given_a_certificate_for_another_ones_address(master: Cluster, folder: Path) -> None:
     address = "127.77.0.69"
     assert join(master, folder, "victim", address).code == 0
-    requests = {name: request(make_key()) for name in ("agent", "kubelet", "proxy")}
+    requests = {name: create_signing_request(make_key()) for name in ("agent", "kubelet", "proxy")}
     asked = {"name": "thief", "address": address, "requests": requests}
     authority = (master.data_dir / "pki" / "ca.crt").read_text()
     with pytest.raises(Refusal, match=f"{address} is the address of node victim"):
@@ -219,7 +219,7 @@ def test_a_host_of_another_cluster_keeps_what_it_has(master: Cluster, tmp_path: 
 
 def request_certificates(master: Cluster, name: str, address: str, renewal: bool = False) -> tuple[int, Any]:
     """Code and body of the response to a node that joins or renews."""
-    requests = {file: request(make_key()) for file in ("agent", "kubelet", "proxy")}
+    requests = {file: create_signing_request(make_key()) for file in ("agent", "kubelet", "proxy")}
     body = {"name": name, "address": address, "requests": requests}
     if not renewal:
         return master.http("POST", "/knarr/v1/join", body)

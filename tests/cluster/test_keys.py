@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Iterator
 
 import pytest
-from knarr.kits.crypto.pem import blocks, key_id, key_id_of_token
+from knarr.kits.crypto.pem import key_id, key_id_of_token, pem_blocks
 
 from tests.support.clusters import ROOT, Cluster, cluster, eventually
 from tests.support.key_rotation import NODE_PORT, Caller, await_end, join, knarr, stage, succeeds, token_of
@@ -80,7 +80,7 @@ def published(master: Cluster) -> dict[str, int]:
         "served": master.http("GET", "/ca.crt")[1],
     }
     keys = master.http("GET", "/openid/v1/jwks", accept="*/*")[1]["keys"]
-    return {name: len(blocks(bundle)) for name, bundle in bundles.items()} | {"jwks": len(keys)}
+    return {name: len(pem_blocks(bundle)) for name, bundle in bundles.items()} | {"jwks": len(keys)}
 
 
 def test_mistakes_are_rejected_and_change_nothing(master: Cluster, worker: Cluster) -> None:
@@ -105,7 +105,7 @@ def test_both_keys_are_replaced_without_a_restart(master: Cluster, worker: Clust
     assert [each.code(master) for each in old] == [200, 200, 200]
     eventually(lambda: set(published(master).values()) == {2})
     new_token = token_of(master.json("get", "secret", "permanent"))
-    assert key_id_of_token(new_token) == key_id(blocks((master.data_dir / "pki/sa.pub").read_text())[0])
+    assert key_id_of_token(new_token) == key_id(pem_blocks((master.data_dir / "pki/sa.pub").read_text())[0])
 
     type_in(master, RETIRE, "--grace", "0s")
     assert [each.code(master) for each in old] == [401, 401, 401]

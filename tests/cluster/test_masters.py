@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.refusal import Refusal
-from knarr.kits.crypto.certificates import make_key, request
+from knarr.kits.crypto.certificates import create_signing_request, make_key
 
 from tests.cluster.test_custom import boat, definition
 from tests.support.clusters import KNARR, Cluster, Done, eventually, free_port, run
@@ -157,7 +157,7 @@ def test_no_node_is_given_a_certificate_in_the_name_of_any_master(group: Group) 
     assert group.join("m2", "--master", token="master_token").code == 0
     first, second = group.of("m1"), group.of("m2")
     authority = (first.data_dir / "pki" / "ca.crt").read_text()
-    requests = {name: request(make_key()) for name in ("agent", "kubelet", "proxy")}
+    requests = {name: create_signing_request(make_key()) for name in ("agent", "kubelet", "proxy")}
     for asked, other in ((first, second), (second, first)):
         for name, host in ((other.node, other.address), ("thief", other.address), (other.node, address("m9"))):
             wanted = {"name": name, "address": host, "requests": requests}

@@ -225,7 +225,7 @@ async def test_peers_are_watched_while_a_policy_of_a_local_pod_names_them(
     await enforcer.step()
     assert table().count("set pods_") == 2 and "10.244.8.2" not in table(), "unknown peers are not allowed"
     server.up.set()
-    while enforcer.peers.unlisted():  # noqa: ASYNC110 - only the informer's task has to run
+    while enforcer.peers.unsynced_scopes():  # noqa: ASYNC110 - only the informer's task has to run
         await asyncio.sleep(0)
     await enforcer.step()
     assert "10.244.8.2" in table()

@@ -157,7 +157,7 @@ def test_a_pod_cannot_send_packets_into_the_tunnel(nft: Nft) -> None:
     ],
 )
 def test_firewall_rules_go_between_the_operators_rules_and_the_default(nft: Nft, default: str, last: list[str]) -> None:
-    desired = firewall.matches(PODS, "knarr0", DNS, "10.96.0.1")
+    desired = firewall.accepted_matches(PODS, "knarr0", DNS, "10.96.0.1")
     firewall.repair(nft, desired, PODS)
     assert shell("nft list ruleset") == "", "without a firewall nothing is added"
     shell(f"iptables -P INPUT DROP; iptables -A FORWARD -d 192.0.2.9 -j DROP; {default}")
@@ -181,7 +181,7 @@ def test_dns_works_beside_a_wildcard_server_and_is_restored(nft: Nft, tmp_path: 
             shell(damage)
             server.configure()
             assert "10.96.0.5" in shell(f"busybox nslookup -type=a web.d.svc.cluster.local {DNS}")
-    assert claim.read_mark() == claim.Mark("id", "/data")
+    assert claim.read_mark() == claim.OwnerMark("id", "/data")
 
 
 def socket_behind(link: str, network: str, kind: socket.SocketKind) -> socket.socket:
@@ -251,7 +251,7 @@ def test_a_udp_flow_that_began_without_its_node_port_reaches_it(nft: Nft) -> Non
 
 def test_the_firewall_passes_a_node_port_whose_endpoint_is_another_host(nft: Nft) -> None:
     shell("iptables -P FORWARD DROP")
-    firewall.apply(firewall.matches(PODS, "knarr0", "", ""), PODS)
+    firewall.apply(firewall.accepted_matches(PODS, "knarr0", "", ""), PODS)
     ServiceTable(nft, PODS).apply(node_port_to("203.0.113.2", "tcp"))
     with socket_behind("eth1", "203.0.113", TCP) as server, socket_behind("eth2", "198.51.100", TCP) as client:
         server.listen()
@@ -260,7 +260,7 @@ def test_the_firewall_passes_a_node_port_whose_endpoint_is_another_host(nft: Nft
 
 def test_a_host_that_denies_outgoing_traffic_reaches_its_pods() -> None:
     shell("iptables -P OUTPUT DROP; iptables -P INPUT DROP")
-    firewall.apply(firewall.matches(PODS, "knarr0", "", ""), PODS)
+    firewall.apply(firewall.accepted_matches(PODS, "knarr0", "", ""), PODS)
     with socket_behind("eth1", "10.244.0", TCP) as pod, socket.socket() as host:
         pod.listen()
         host.settimeout(30)

@@ -90,9 +90,9 @@ def check_encryption(master: Cluster, release: str) -> None:
 
 def check_raft_ca(master: Cluster, directory: Path) -> None:
     config, address = load(str(master.data_dir)), f"{ADDRESS}:{master.port + 1}"
-    host_certificates.ensure_leaf(
+    host_certificates.ensure_certificate(
         directory,
-        host_certificates.member_leaf(config, "legacy"),
+        host_certificates.member_certificate_spec(config, "legacy"),
         *host_certificates.ensure_authority(config.paths.pki),
     )
     eventually(lambda: not raft_port.accepts(address, directory / "legacy.crt"), WAIT_SECONDS)

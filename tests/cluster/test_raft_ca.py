@@ -29,8 +29,10 @@ def master(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def forged(master: Cluster, tmp_path: Path) -> Path:
     """A certificate of the cluster's CA with the masters' group."""
     config = load(str(master.data_dir))
-    host_certificates.ensure_leaf(
-        tmp_path, host_certificates.member_leaf(config, "forged"), *host_certificates.ensure_authority(config.paths.pki)
+    host_certificates.ensure_certificate(
+        tmp_path,
+        host_certificates.member_certificate_spec(config, "forged"),
+        *host_certificates.ensure_authority(config.paths.pki),
     )
     return tmp_path / "forged.crt"
 

@@ -339,7 +339,7 @@ def test_the_rule_of_a_host_port_does_not_get_a_port_that_the_host_owns(in_node:
 
 
 def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_node: Callable[..., Any]) -> None:
-    from knarr.network.elements import merged
+    from knarr.network.elements import merge_elements
 
     def thousand(ports: int) -> Any:
         parts = []
@@ -354,7 +354,7 @@ def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_nod
             ends = tuple(Endpoint(f"10.244.{n // 250}.{i + 1}") for i in range(count))
             behind = Backends({"a": Slice("d", "a", f"s{n}", 4, (("", "tcp", 8080),), ends)})
             parts.append(service_elements(one, behind, {}))
-        return merged(parts)
+        return merge_elements(parts)
 
     table: ServiceTable = in_node(lambda: ServiceTable(Nft(), "10.244.0.0/16"))
     try:

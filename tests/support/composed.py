@@ -25,7 +25,7 @@ from typing import Any
 
 from knarr.api import all_kinds
 from knarr.apiserver import ApiServer, Options
-from knarr.cluster.config import Config, settle
+from knarr.cluster.config import Config, resolve_config
 from knarr.cluster.pki.prepare import prepare
 from knarr.declare import Kind
 
@@ -58,7 +58,7 @@ def load_kind(path: Path) -> Kind:
 
 def configure(data_dir: str, address: str, port: int) -> Config:
     """Certificates and settings of a server in a folder of its own."""
-    config = settle(data_dir, {"node_ip": address, "port": port, "node_name": "composed", "runtime": "hollow"})
+    config = resolve_config(data_dir, {"node_ip": address, "port": port, "node_name": "composed", "runtime": "hollow"})
     prepare(config)
     return config
 

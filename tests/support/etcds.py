@@ -15,7 +15,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
-from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
 
 from tests.support.clusters import ROOT, Done, free_port, run
 from tests.support.polling import eventually
@@ -48,7 +48,7 @@ def certificates(folder: Path, names: Sequence[str]) -> None:
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .sign(authority, hashes.SHA256())
     )
-    leaf = Leaf("etcd", "etcd", names=tuple(names), both=True)
+    leaf = CertificateSpec("etcd", "etcd", names=tuple(names), both=True)
     (folder / "ca.crt").write_bytes(ca.public_bytes(PEM))
     (folder / "etcd.crt").write_bytes(sign(leaf, key.public_key(), ca, authority).public_bytes(PEM))
     (folder / "etcd.key").write_bytes(pem_of_key(key))

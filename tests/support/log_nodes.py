@@ -12,7 +12,7 @@ from pathlib import Path
 
 from knarr import Cluster, _core
 from knarr.cluster.pki import host_certificates
-from knarr.kits.crypto.certificates import Leaf
+from knarr.kits.crypto.certificates import CertificateSpec
 from knarr.logs.query import LogQuery
 
 END, CAUGHT_UP = b'{"end":true}\n', b'{"caughtUp":true}\n'
@@ -72,8 +72,8 @@ class MockCluster:
         self.cluster, self.client, self._pki = cluster, cluster.client, directory / "pki"
         self.servers: dict[str, _core.NodeServer] = {}
         for name, address in (("node", "127.0.0.1"), ("elsewhere", "127.0.0.2")):
-            host_certificates.ensure_leaf(
-                self._pki, Leaf(name, name, names=(address,)), *host_certificates.ensure_authority(self._pki)
+            host_certificates.ensure_certificate(
+                self._pki, CertificateSpec(name, name, names=(address,)), *host_certificates.ensure_authority(self._pki)
             )
 
     def add(self, name: str, script: Script, certificate: str = "node") -> Node:

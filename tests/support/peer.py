@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.pki.host_certificates import ensure_authority, ensure_token_key
-from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
 
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import KUBERNETES, Unavailable, program
@@ -143,13 +143,13 @@ class Peer(Side):
         authority = ensure_authority(self.pki)
         ensure_token_key(self.pki)
         leaves = (
-            Leaf(APISERVER, APISERVER, names=(*SERVER_NAMES, self.address)),
-            Leaf("admin", "admin", "system:masters"),
-            Leaf("front-proxy", "front-proxy-client"),
-            Leaf(CONTROLLERS, f"system:{CONTROLLERS}"),
-            Leaf(SCHEDULER, f"system:{SCHEDULER}"),
-            Leaf(PROXY, f"system:{PROXY}"),
-            Leaf(KUBELET, f"system:node:{NODE}", "system:nodes", (NODE, self.address), both=True),
+            CertificateSpec(APISERVER, APISERVER, names=(*SERVER_NAMES, self.address)),
+            CertificateSpec("admin", "admin", "system:masters"),
+            CertificateSpec("front-proxy", "front-proxy-client"),
+            CertificateSpec(CONTROLLERS, f"system:{CONTROLLERS}"),
+            CertificateSpec(SCHEDULER, f"system:{SCHEDULER}"),
+            CertificateSpec(PROXY, f"system:{PROXY}"),
+            CertificateSpec(KUBELET, f"system:node:{NODE}", "system:nodes", (NODE, self.address), both=True),
         )
         cluster = {"server": self.url, "certificate-authority": str(self.pki / "ca.crt")}
         for leaf in leaves:

@@ -26,10 +26,10 @@ class Credentials:
 
     def renew_tokens(self, key_id: str) -> None:
         """Begin to replace the tokens that another key has signed."""
-        for uid in self._tokens.expire_unless(key_id) & self._workers.keys():
+        for uid in self._tokens.expire_unless_signed_by(key_id) & self._workers.keys():
             self._workers[uid].objects_changed()
 
-    async def tokens_written(self, key_id: str) -> None:
+    async def wait_for_renewed_tokens(self, key_id: str) -> None:
         """Wait until all running pods have tokens signed by this key. Raises AgentError on timeout."""
         end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
         while behind := [
@@ -42,7 +42,8 @@ class Credentials:
 
     def _has_stale_token(self, worker: PodWorker, key_id: str) -> bool:
         return worker.is_running() and any(
-            not worker.has_refreshed(volume) or self._tokens.has_other_key(worker.uid, audience, seconds, key_id)
+            not worker.has_refreshed(volume)
+            or self._tokens.is_signed_by_other_key(worker.uid, audience, seconds, key_id)
             for volume, audience, seconds in _projected_tokens(worker.pod)
         )
 

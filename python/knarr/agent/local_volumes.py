@@ -111,10 +111,10 @@ class LocalVolumes:
         entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
         with self._lock:
             if self.directory != self.default and not self._is_disk_absent():
-                self._mark_directory()
+                self._register_volumes_dir()
             for name in {*self.names(), *(path.name for path in self.default.glob("pvc-*"))}:
                 if len(copies := self.copies(name)) == 1:
-                    self._save(copies[0], self.record(name) or Record())
+                    self._save_record(copies[0], self.record(name) or Record())
 
     def open(self, provisioned: Path, details: Record, was_created: bool) -> Path:
         """The directory of a volume, which is created if it never existed. provisioned: its path according to the API.
@@ -122,17 +122,17 @@ class LocalVolumes:
         name = provisioned.name
         with self._lock:
             is_recorded = self.record(name) is not None
-            path = self._only_copy(name)
+            path = self._find_unique_directory(name)
             if path is None and not is_recorded and provisioned.is_dir():
                 path = provisioned  # the host has joined again with other directories
             if path is None and (is_recorded or was_created):
                 raise self._missing_error(name, provisioned)
             if path is None:
                 path = self._create(name)
-                self._save(path, details)
+                self._save_record(path, details)
                 return path
             try:
-                self._save(path, details)
+                self._save_record(path, details)
             except OSError as error:  # A full disk must not keep a pod from its existing data.
                 log.warning("could not record a volume", extra={"volume": name, "error": error})
             return path
@@ -140,10 +140,10 @@ class LocalVolumes:
     def remove(self, name: str) -> None:
         """Delete a volume and its record. Raises OSError, also if its data may be on a disk that is absent."""
         with self._lock:
-            path, record = self._only_copy(name), self.record(name)
+            path, record = self._find_unique_directory(name), self.record(name)
             if path is not None and record is not None:
                 with suppress(OSError):  # The next attempt needs the record if this one is interrupted.
-                    self._save(path, record)
+                    self._save_record(path, record)
         if path is not None:
             tree.remove(path)
         elif not self._is_gone(name, record):
@@ -164,7 +164,7 @@ class LocalVolumes:
     def _candidate_paths(self, name: str) -> list[Path]:
         return [self.expected(name), self.directory / name, self.default / name]
 
-    def _only_copy(self, name: str) -> Path | None:
+    def _find_unique_directory(self, name: str) -> Path | None:
         copies = self.copies(name)
         if len(copies) > 1:
             cause = f"it exists twice, as {copies[0]} and as {copies[1]}"
@@ -196,8 +196,8 @@ class LocalVolumes:
         had_id = _read(self.records / "volumes-dir") == str(self.directory)
         return not ((self.directory / DISK_ID).exists() if had_id else self.directory.is_dir())
 
-    def _mark_directory(self) -> None:
-        _disk_id(self.directory)
+    def _register_volumes_dir(self) -> None:
+        _ensure_disk_id(self.directory)
         if _read(self.records / "volumes-dir") != str(self.directory):
             make_directory(self.records, 0o700)
             write_atomic(self.records / "volumes-dir", bytes(self.directory), 0o600)
@@ -211,23 +211,23 @@ class LocalVolumes:
         if self.directory == self.default:
             make_directory(self.default)
         else:
-            self._mark_directory()
+            self._register_volumes_dir()
         # Every user may write to it. The fsync keeps that mode across a power cut.
         with tree.directory(self.directory.resolve(), [name], 0o777) as created:
             os.fsync(created)
         sync_directory(self.directory)
         return self.directory / name
 
-    def _save(self, path: Path, details: Record) -> None:
+    def _save_record(self, path: Path, details: Record) -> None:
         directory = "" if path.parent == self.default else str(path.parent)
-        record = replace(details, directory=directory, disk=_disk_id(path.parent))
+        record = replace(details, directory=directory, disk=_ensure_disk_id(path.parent))
         if record != self.record(path.name):
             make_directory(self.records, 0o700)
             write_atomic(self._record_file(path.name), json.dumps(asdict(record)).encode(), 0o600)
             self._on_change()
 
 
-def _disk_id(directory: Path) -> str:
+def _ensure_disk_id(directory: Path) -> str:
     """Return the disk id of a volumes directory, creating the id if it is missing."""
     if not (found := _read(directory / DISK_ID)):
         found = os.urandom(8).hex()

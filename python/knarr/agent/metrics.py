@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.kits.prometheus import DEFAULT_BUCKETS, Counter, Histogram, exponential
+from knarr.kits.prometheus import DEFAULT_BUCKETS, Counter, Histogram, exponential_buckets
 
 _START_BUCKETS: Final = (
     *(0.5, 1, 2, 3, 4, 5, 6, 8, 10, 20, 30, 45, 60),
@@ -40,7 +40,7 @@ RUNTIME_ERRORS: Final = Counter(
 RUNTIME_DURATION: Final = Histogram(
     "kubelet_runtime_operations_duration_seconds",
     "Time of a call of the runtime.",
-    exponential(0.005, 2.5, 14),
+    exponential_buckets(0.005, 2.5, 14),
     "operation_type",
 )
 STORAGE: Final = Histogram(

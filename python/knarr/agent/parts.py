@@ -32,7 +32,7 @@ from .log_store.collector import LogCollector
 from .log_store.search import LogSearches
 from .node.housekeeping import Housekeeper
 from .node.log_files import LogFiles
-from .node.machine import check_reserved, unreserved
+from .node.machine import check_reserved, unreserved_resources
 from .node.orphans import OrphanRemover
 from .node.pod_cidrs import PodCidrs
 from .node.pressure import Pressures, check_admission
@@ -42,7 +42,7 @@ from .node.teardown import pods_on_disk
 from .node.used_ports import UsedPorts
 from .node.volume_report import VolumeReport
 from .pods import admission
-from .pods.env import LINKED_FIELDS, linked_fields
+from .pods.env import LINKED_FIELDS, service_link_fields
 from .pods.manager import PodManager
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
@@ -134,13 +134,13 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     qos = pid_shares = None
 
     def for_pods() -> dict[str, int]:
-        return unreserved(node.machine, config)
+        return unreserved_resources(node.machine, config)
 
     if cgroups is not None:
         qos = QosGroups(cgroups, instance_id(config), info.cgroup_driver, for_pods, table.active_pods, pods_changed)
         await qos.prepare()
         pid_shares = PidShares(cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: table.cgroups(facts()))
-    pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=linked_fields)
+    pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=service_link_fields)
     closing((objects := ObjectCache(FairClient(connection, share=8), table.objects_changed, pools)).close)
     closing((csi := CsiManager(client, name, kubelet_directories.root(config), config.pods_dir)).close)
     on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, volumes_changed.set)

@@ -9,7 +9,7 @@ from typing import Any
 
 from knarr.client import Connection, HttpClient
 from knarr.client.protocol import Object
-from knarr.kits.shares import FairAmounts, FairRate, FairSlots, FairThreads
+from knarr.kits.shares import FairBudget, FairRate, FairSlots, FairThreads
 
 USER_AGENT = "knarr-agent"
 SHARES = 4
@@ -24,14 +24,14 @@ class Pools:
 
     def __init__(self, memory: int = 0, max_pods: int = 110) -> None:
         pods = max(max_pods, 110)
-        self.watches = FairAmounts(SHARES * WATCHES_SHARE, WATCHES_SHARE, WATCHES_MIN)
-        self.object_bytes = _amounts(max(64 << 20, memory // 32))
-        self.file_bytes = _amounts(max(256 << 20, memory // 16))
-        self.pod_bytes = _amounts(max(pods * POD_BYTES, memory // 64))
-        self.finished_pod_bytes = _amounts(16 << 20)
+        self.watches = FairBudget(SHARES * WATCHES_SHARE, WATCHES_SHARE, WATCHES_MIN)
+        self.object_bytes = _amount_pool(max(64 << 20, memory // 32))
+        self.file_bytes = _amount_pool(max(256 << 20, memory // 16))
+        self.pod_bytes = _amount_pool(max(pods * POD_BYTES, memory // 64))
+        self.finished_pod_bytes = _amount_pool(16 << 20)
         self.pod_reads = slots(1)
-        self.containers = _amounts(CONTAINERS_PER_POD * pods)
-        self.mounts = _amounts(MOUNTS_PER_POD * pods)
+        self.containers = _amount_pool(CONTAINERS_PER_POD * pods)
+        self.mounts = _amount_pool(MOUNTS_PER_POD * pods)
         self.loop_seconds = FairRate(1 / SHARES, burst=2.0)
         self.creations = slots(8)
         self.probe_rate = FairRate(3 * pods, burst=10 * pods)
@@ -40,8 +40,8 @@ class Pools:
         self.post_start_hooks, self.pre_stop_hooks = slots(3 * pods), slots(3 * pods)
 
 
-def _amounts(share: int) -> FairAmounts:
-    return FairAmounts(SHARES * share, share, share // 64)
+def _amount_pool(share: int) -> FairBudget:
+    return FairBudget(SHARES * share, share, share // 64)
 
 
 def slots(share: int) -> FairSlots:

@@ -13,26 +13,26 @@ from collections.abc import Iterator
 from functools import cache
 
 from knarr.admission import all_plugins
-from knarr.api._names import complete
+from knarr.api._names import complete_kind
 from knarr.declare import Kind
 
 __all__ = ["all_kinds", "declared", "documents"]
 
 
-def _modules(package: str) -> Iterator[str]:
+def _walk_modules(package: str) -> Iterator[str]:
     module = importlib.import_module(package)
     for info in pkgutil.iter_modules(module.__path__, package + "."):
         if info.name.rpartition(".")[2].startswith("_"):
             continue
         if info.ispkg:
-            yield from _modules(info.name)
+            yield from _walk_modules(info.name)
         else:
             yield info.name
 
 
 def declared() -> Iterator[tuple[str, Kind]]:
     """Yield each module's name and its `KIND` as written. Raises TypeError if `KIND` is not a Kind."""
-    for name in _modules(__name__):
+    for name in _walk_modules(__name__):
         kind = importlib.import_module(name).KIND
         if not isinstance(kind, Kind):
             raise TypeError(f"{name}.KIND is no Kind")
@@ -47,7 +47,7 @@ def all_kinds() -> tuple[Kind, ...]:
     """
     kinds: dict[tuple[str, str, str], Kind] = {}
     for name, kind in declared():
-        kind = complete(kind)
+        kind = complete_kind(kind)
         key = (kind.group, kind.version, kind.plural)
         if key in kinds:
             raise ValueError(f"{name}: {key} is declared twice")

@@ -27,7 +27,7 @@ def built_in_groups() -> frozenset[str]:
     return frozenset("/".join(name.split("/")[:-2]) for name in _names_table())
 
 
-def complete(kind: Kind) -> Kind:
+def complete_kind(kind: Kind) -> Kind:
     """Fill in a kind's names, scope, verbs, type and column descriptions from Kubernetes' table. Kinds that are not in
     the table are returned unchanged."""
     known = _names_table().get(key(kind))
@@ -42,17 +42,17 @@ def complete(kind: Kind) -> Kind:
         namespaced=known["namespaced"],
         verbs=tuple(known["verbs"]),
         type=known["type"],
-        subresources=tuple(_subresource(one, known["subresources"]) for one in kind.subresources),
-        columns=tuple(_column(one, known["columns"]) for one in kind.columns),
+        subresources=tuple(_complete_subresource(one, known["subresources"]) for one in kind.subresources),
+        columns=tuple(_complete_column(one, known["columns"]) for one in kind.columns),
     )
 
 
-def _subresource(one: Subresource, known: Mapping[str, Any]) -> Subresource:
+def _complete_subresource(one: Subresource, known: Mapping[str, Any]) -> Subresource:
     if one.name not in known or one.verbs:
         return one
     body = known[one.name]["body"]
     return replace(one, verbs=tuple(known[one.name]["verbs"]), body=tuple(body) if body else None)
 
 
-def _column(one: Column, known: Mapping[str, str]) -> Column:
+def _complete_column(one: Column, known: Mapping[str, str]) -> Column:
     return one if one.description else replace(one, description=known.get(one.of or one.path, ""))

@@ -101,7 +101,7 @@ def default_priority(version: GroupVersion) -> Priority:
     return Priority(_GROUP_PRIORITIES[version[0]], _VERSION_PRIORITIES.get(version, 15))
 
 
-def groups(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> dict[str, list[str]]:
+def ordered_groups(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> dict[str, list[str]]:
     """Named groups in kube-apiserver's order, each with its versions, the preferred one first. The core group is not
     included.
     """
@@ -150,21 +150,21 @@ def api_versions(server_address: str) -> Object:
     }
 
 
-def _group(group: str, versions: Sequence[str]) -> Object:
+def _group_entry(group: str, versions: Sequence[str]) -> Object:
     listed = [{"groupVersion": group_version(group, v), "version": v} for v in versions]
     return {"name": group, "versions": listed, "preferredVersion": listed[0]}
 
 
 def paths(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
     """`/`: the list of paths."""
-    listed = groups(kinds, registered)
+    listed = ordered_groups(kinds, registered)
     versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in listed.items() for v in ("", *vs)]
     return {"paths": sorted([*FIXED_PATHS, *versions])}
 
 
 def api_group_list(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
     """`/apis`."""
-    listed = [_group(group, versions) for group, versions in groups(kinds, registered).items()]
+    listed = [_group_entry(group, versions) for group, versions in ordered_groups(kinds, registered).items()]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": listed}
 
 
@@ -173,8 +173,8 @@ _CUSTOM_VERBS: Final = ("delete", "deletecollection", "get", "list", "patch", "c
 
 def api_group(kinds: Iterable[Kind], group: str, registered: ApiServiceIndex = _NO_API_SERVICES) -> Object | None:
     """`/apis/GROUP`; None for a group without kinds."""
-    versions = groups(kinds, registered).get(group)
-    return {"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)} if versions else None
+    versions = ordered_groups(kinds, registered).get(group)
+    return {"kind": "APIGroup", "apiVersion": "v1", **_group_entry(group, versions)} if versions else None
 
 
 def _kinds_in(kinds: Iterable[Kind], group: str, version: str) -> list[Kind]:
@@ -186,12 +186,12 @@ def _subresources(kind: Kind) -> list[Object]:
     return found if "custom" in kind else sorted(found, key=lambda s: str(s["name"]))
 
 
-def _verbs(kind: Kind) -> list[str]:
+def _ordered_verbs(kind: Kind) -> list[str]:
     """Kubernetes sorts the verbs of built-in kinds only."""
     return [verb for verb in _CUSTOM_VERBS if verb in kind["verbs"]] if "custom" in kind else sorted(kind["verbs"])
 
 
-def _body_of(kind: Kind, sub: Object) -> tuple[str, str, str]:
+def _subresource_gvk(kind: Kind, sub: Object) -> tuple[str, str, str]:
     """Group and version (empty if they are the parent's) and kind of a subresource's body."""
     group, version = sub.get("group"), sub.get("version")
     if group is None or version is None or (group, version) == (kind["group"], kind["version"]):
@@ -208,7 +208,7 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
             "singularName": kind["singular"],
             "namespaced": kind["namespaced"],
             "kind": kind["kind"],
-            "verbs": _verbs(kind),
+            "verbs": _ordered_verbs(kind),
         }
         if kind.get("short"):
             out["shortNames"] = list(kind["short"])
@@ -219,7 +219,7 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
             out["storageVersionHash"] = storage_version_hash(stored["group"], stored["version"], stored["kind"])
         resources.append(out)
         for sub in _subresources(kind):
-            of_group, of_version, name = _body_of(kind, sub)
+            of_group, of_version, name = _subresource_gvk(kind, sub)
             entry: Object = {
                 "name": f"{kind['plural']}/{sub['name']}",
                 "singularName": "",
@@ -246,7 +246,7 @@ def _resource_discovery(kind: Kind) -> Object:
         "responseKind": _response_kind("", "", kind["kind"]),
         "scope": "Namespaced" if kind["namespaced"] else "Cluster",
         "singularResource": kind["singular"],
-        "verbs": _verbs(kind),
+        "verbs": _ordered_verbs(kind),
     }
     if kind.get("short"):
         out["shortNames"] = list(kind["short"])
@@ -255,7 +255,7 @@ def _resource_discovery(kind: Kind) -> Object:
     subs = [
         {
             "subresource": sub["name"],
-            "responseKind": _response_kind(*_body_of(kind, sub)),
+            "responseKind": _response_kind(*_subresource_gvk(kind, sub)),
             "verbs": sorted(sub["verbs"]),
         }
         for sub in _subresources(kind)
@@ -277,7 +277,7 @@ def aggregated_discovery(
     kinds: Sequence[Kind], core: bool, version: str = "v2", registered: ApiServiceIndex = _NO_API_SERVICES
 ) -> Object:
     """An APIGroupDiscoveryList: of the core group (`/api`) or of all others (`/apis`). version: v2 or v2beta1."""
-    listed = {"": ["v1"]} if core else groups(kinds, registered)
+    listed = {"": ["v1"]} if core else ordered_groups(kinds, registered)
     items = [
         {
             "metadata": {"name": group} if group else {},

@@ -83,14 +83,14 @@ class HealthChecks:
 
     def check_log(self) -> None:
         """`log` fails while a write to the log has been blocked for two minutes."""
-        self._gateway.set_live("log", all(map(_is_free, logging.getLogger().handlers)))
+        self._gateway.set_live("log", all(map(_is_handler_unblocked, logging.getLogger().handlers)))
 
     def _run(self) -> None:
         while not self._ended.wait(LOG_PERIOD_SECONDS):
             self.check_log()
 
 
-def _is_free(handler: logging.Handler) -> bool:
+def _is_handler_unblocked(handler: logging.Handler) -> bool:
     """Whether a log handler releases its lock in time. It holds the lock while it writes."""
     if handler.lock is None:
         return True

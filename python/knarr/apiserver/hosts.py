@@ -27,10 +27,10 @@ _TRIES_MAX: Final = 20
 Data = dict[str, str]
 
 
-def admit(local: Local, name: str, is_master: bool, replaces: bool) -> int:
+def register_host(local: Local, name: str, is_master: bool, replaces: bool) -> int:
     """Give a name to a new host, and return the time for its certificates. replaces: whether the name has a Node.
     Raises StatusError."""
-    known = _read(local, SECRET_PREFIX + name)
+    known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known)
     if known.get("role") or (replaces and not known):
         _publish_removal(local, name, known.get("role", "master") == "master", valid_from)
@@ -39,7 +39,7 @@ def admit(local: Local, name: str, is_master: bool, replaces: bool) -> int:
 
 def revoke(local: Local, name: str, is_master: bool) -> None:
     """Revoke all certificates that were issued for a name so far. Raises StatusError."""
-    known = _read(local, SECRET_PREFIX + name)
+    known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known) + 1
     _publish_removal(local, name, is_master or known.get("role") == "master", valid_from)
     _write_record(local, name, valid_from, "")  # last, because it ends the connection of a host that removes itself
@@ -69,26 +69,26 @@ def _publish_removal(local: Local, name: str, is_master: bool, valid_from: int) 
     _update_secret(local, KEYS_SECRET, change)
 
 
-def _secret(name: str) -> Object:
+def _empty_secret(name: str) -> Object:
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": NAMESPACE}}
 
 
-def _data(secret: Mapping[str, Object] | None) -> Data:
+def _decode_data(secret: Mapping[str, Object] | None) -> Data:
     encoded = (secret or {}).get("data") or {}
     return {key: base64.b64decode(value).decode(errors="replace") for key, value in encoded.items()}
 
 
-def _read(local: Local, name: str) -> Data:
-    return _data(local.get(_secret(name)))
+def _read_secret(local: Local, name: str) -> Data:
+    return _decode_data(local.get(_empty_secret(name)))
 
 
 def _update_secret(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
     """Create or update a Secret, and retry after a conflict."""
     for _ in range(_TRIES_MAX):
-        found = local.get(_secret(name))
-        data = change(_data(found))
+        found = local.get(_empty_secret(name))
+        data = change(_decode_data(found))
         try:
-            (local.update if found else local.create)((found or _secret(name)) | {"data": {}, "stringData": data})
+            (local.update if found else local.create)((found or _empty_secret(name)) | {"data": {}, "stringData": data})
         except (AlreadyExists, Conflict):
             continue
         return data

@@ -121,7 +121,7 @@ def wants_table(request: Request) -> bool:
 
 def answer(request: Request, value: Object, code: int = 200, protobuf: bool = True) -> Response:
     """Encode an object as the client prefers. `protobuf` says whether its type has that encoding."""
-    encoding = _encoding(request, protobuf)
+    encoding = _negotiate_encoding(request, protobuf)
     if encoding == PROTOBUF:
         return Response(code, codec.protobuf_encode(value), PROTOBUF)
     if encoding == _YAML:
@@ -131,14 +131,14 @@ def answer(request: Request, value: Object, code: int = 200, protobuf: bool = Tr
 
 def answer_list(request: Request, head: Object, key: str, items: Iterable[Object]) -> Response:
     """Like `answer` without protobuf, for `head` with a list at `key`. It holds only one decoded item at a time."""
-    if _encoding(request, protobuf=False) == _YAML:
+    if _negotiate_encoding(request, protobuf=False) == _YAML:
         text = "".join(codec.yaml_dump([item]) for item in items) or "  []\n"
         return Response(200, f"{codec.yaml_dump(head)}{key}:\n{text}".encode(), _YAML)
     start = codec.json_dumps(head | {key: []}).removesuffix(b"]}")
     return Response(200, b"%b%b]}\n" % (start, b",".join(map(codec.json_dumps, items))))
 
 
-def _encoding(request: Request, protobuf: bool) -> str:
+def _negotiate_encoding(request: Request, protobuf: bool) -> str:
     for accepted in request.headers.get("accept", JSON).split(","):
         kind = accepted.split(";")[0].strip()
         if kind == _YAML or (kind == PROTOBUF and protobuf):

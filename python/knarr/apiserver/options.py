@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from knarr._released import earlier_order
+from knarr._released import accepts_legacy_order
 from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.quota import MasterQuota
 from knarr.kits import log_format
@@ -27,7 +27,7 @@ class HostHooks:
     set_log_level: Callable[[str], None] = log_format.set_level
 
 
-@earlier_order(5, "fsync", when=lambda value: isinstance(value, int))
+@accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))
 @dataclass(frozen=True, slots=True)
 class Options:
     """The settings of one server.

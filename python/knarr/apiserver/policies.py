@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from knarr import _core
 from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.openapi import custom_schemas, documents
-from knarr.apiserver.openapi.type_tables import table
+from knarr.apiserver.openapi.type_tables import load_type_table
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
@@ -71,7 +71,7 @@ class TypeChecker:
         """The policy's `expressionWarnings`."""
         schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
         typed = [
-            (name_of(kind), json.dumps(schemas.of(kind)).encode())
+            (format_gvk(kind), json.dumps(schemas.of(kind)).encode())
             for kind in matching_kinds(policy, self._registry.kinds)
         ]
         if not typed:
@@ -86,7 +86,7 @@ class TypeChecker:
         return [{"fieldRef": field, "warning": warning} for field, warning in found]
 
 
-def name_of(kind: Kind) -> str:
+def format_gvk(kind: Kind) -> str:
     return f"{kind['group']}/{kind['version']}, Kind={kind['kind']}"
 
 
@@ -98,13 +98,13 @@ def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
         if any("*" in text for text in (*rule["apiGroups"], *rule["apiVersions"])):
             continue
         resources = sorted(text for text in rule["resources"] if "*" not in text and "/" not in text)
-        each = _kinds(sorted(rule["apiGroups"]), sorted(rule["apiVersions"]), resources, known)
+        each = _kinds_for_rule(sorted(rule["apiGroups"]), sorted(rule["apiVersions"]), resources, known)
         for _, kind in zip(range(_KINDS_MAX), each, strict=False):
-            found[name_of(kind)] = kind
+            found[format_gvk(kind)] = kind
     return sorted(found.values(), key=lambda kind: (kind["group"], kind["version"], kind["kind"]))
 
 
-def _kinds(groups: list[str], versions: list[str], resources: list[str], known: list[Kind]) -> Iterator[Kind]:
+def _kinds_for_rule(groups: list[str], versions: list[str], resources: list[str], known: list[Kind]) -> Iterator[Kind]:
     for group in groups:
         for version in versions:
             for plural in resources:
@@ -120,36 +120,38 @@ class Schemas:
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self._schema_of = schema_of
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
-        self._types = documents.Schemas(2, own, table("types")["types"], {})
+        self._types = documents.Schemas(2, own, load_type_table("types")["types"], {})
 
     def of(self, kind: Kind) -> Object:
         if "custom" not in kind:
             definitions = self._types.schemas([kind["type"]])
-            return inline(definitions[kind["type"]], definitions)
+            return inline_references(definitions[kind["type"]], definitions)
         schema = self._schema_of(kind)
         metadata = f"{custom_schemas.META}ObjectMeta"
         definitions = self._types.schemas([metadata])
         properties = schema.get("properties", {}) | {
             "apiVersion": {"type": "string"},
             "kind": {"type": "string"},
-            "metadata": inline(definitions[metadata], definitions),
+            "metadata": inline_references(definitions[metadata], definitions),
         }
         return schema | {"type": "object", "properties": properties}
 
 
-def inline(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
+def inline_references(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
     """Replace references by their definitions. A recursive reference becomes an object without fields."""
     if "$ref" in schema:
         name = schema["$ref"].removeprefix(_PREFIX)
         if name in above:
             return {"type": "object"}
-        return inline(definitions[name], definitions, (*above, name))
+        return inline_references(definitions[name], definitions, (*above, name))
     out = dict(schema)
     if schema.get("format") == "int-or-string":
         out["x-kubernetes-int-or-string"] = True
     if "properties" in schema:
-        out["properties"] = {key: inline(each, definitions, above) for key, each in schema["properties"].items()}
+        out["properties"] = {
+            key: inline_references(each, definitions, above) for key, each in schema["properties"].items()
+        }
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
-            out[key] = inline(schema[key], definitions, above)
+            out[key] = inline_references(schema[key], definitions, above)
     return out

@@ -24,13 +24,13 @@ from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
-from knarr.apiserver.shares import RouteTime, ThreadShares
+from knarr.apiserver.shares import RouteCpuLimiter, ThreadShares
 from knarr.apiserver.usage import UsageCache, fetch_metrics
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
-from knarr.files.scheduler_file import configured
+from knarr.files.scheduler_file import create_with_config
 from knarr.kits import process_metrics
-from knarr.kits.crypto.pem import blocks
+from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class ApiServer:
         self.leading = LeaderTasks(store, registry, self.quota)
         self.usage = UsageCache(lambda node: fetch_metrics(self.pki_dir, node))
         self.thread_shares = ThreadShares()
-        self._route_time = RouteTime()
+        self._route_time = RouteCpuLimiter()
         self._health = HealthChecks(self.gateway)
         self._streams_lock = threading.Lock()
         self._reload_lock = threading.Lock()
@@ -214,7 +214,7 @@ class ApiServer:
 
     def _start_scheduler(self, file: str | None) -> _core.Scheduler:
         try:
-            return configured(
+            return create_with_config(
                 file, lambda text: _core.Scheduler(self.gateway, text), logging.getLogger(__name__).warning
             )
         except OSError as error:
@@ -371,7 +371,7 @@ class ApiServer:
 def _token_keys(pki: Path) -> list[bytes]:
     """The public keys whose tokens are accepted; two during a rotation."""
     path = pki / "sa.pub"
-    return [block.encode() for block in blocks(path.read_text())] if path.exists() else []
+    return [block.encode() for block in pem_blocks(path.read_text())] if path.exists() else []
 
 
 def _convert_user(user: _core.User) -> User:

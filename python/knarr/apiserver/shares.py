@@ -26,7 +26,7 @@ def share_holder(user: str) -> str:
     return user.rpartition(":")[0] + ":" if shared else user
 
 
-class RouteTime:
+class RouteCpuLimiter:
     """Shares the CPU time of routes. They all need the GIL, so one busy handler slows every step of the others."""
 
     def __init__(self) -> None:

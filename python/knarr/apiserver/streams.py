@@ -43,7 +43,7 @@ class Streams:
                 raise StatusError.too_many_requests(f"the limit of {response.subject} for one user is reached")
             if self._weights.total() + response.weight > TOTAL_WEIGHT_MAX and "system:masters" not in user.groups:
                 raise StatusError.too_many_requests(f"the limit of {response.subject} for all users is reached")
-            loop = self._loop()
+            loop = self._ensure_loop()
             self._weights[holder] += response.weight
             loop.call_soon_threadsafe(self._tasks.spawn, self._run(holder, response, body), response.subject)
 
@@ -58,7 +58,7 @@ class Streams:
             thread.join()
             loop.close()
 
-    def _loop(self) -> asyncio.AbstractEventLoop:
+    def _ensure_loop(self) -> asyncio.AbstractEventLoop:
         if self._running is None:
             loop = asyncio.new_event_loop()
             thread = threading.Thread(target=loop.run_forever, name="knarr-streams", daemon=True)

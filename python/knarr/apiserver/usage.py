@@ -175,11 +175,11 @@ class UsageCache:
                     self._sleep(_SAMPLE_GAP_SECONDS)
                     self._sample_nodes(alone)
                 del names[:_BATCH]
-                self._release(batch)
+                self._finish_reading(batch)
         finally:
-            self._release(names)
+            self._finish_reading(names)
 
-    def _release(self, names: list[str]) -> None:
+    def _finish_reading(self, names: list[str]) -> None:
         with self._changed:
             self._reading.difference_update(names)
             oldest = time.monotonic() - self._recent

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cluster import startup
-from knarr.cluster.config import Config, absolute_path, default_data_dir, settle
+from knarr.cluster.config import Config, absolute_path, default_data_dir, resolve_config
 from knarr.cluster.settings import config_file, declarations
 from knarr.cluster.settings.setting import Setting, split_items
 from knarr.cluster.supervision import notify
@@ -91,5 +91,5 @@ def merge_settings(directory: str | None, flags: Mapping[str, Any]) -> startup.R
 def start_config(directory: str | None, flags: Mapping[str, Any]) -> Config:
     """The settings that the running command starts this host with. Raises Refusal."""
     if notify.is_supervised():  # started by another knarr process, which has saved them
-        return settle(directory, flags)
+        return resolve_config(directory, flags)
     return startup.configure(merge_settings(directory, flags), warn)

@@ -92,9 +92,9 @@ def _check_rule(file: KubeFile, rule: dict[str, Any], at: Steps) -> None:
 def read_webhook(path: str) -> str:
     """A kubeconfig with only its current context, and the files that it names. Raises KubeFileError."""
     file = kube_file.read(path, "Config", ("v1",), _KUBECONFIG)
-    context, at = _entry(file, "context", file.value["current-context"], ("current-context",))
-    cluster, cluster_at = _entry(file, "cluster", context["cluster"], (*at, "cluster"))
-    user, user_at = _entry(file, "user", context["user"], (*at, "user")) if context.get("user") else ({}, at)
+    context, at = _find_entry(file, "context", file.value["current-context"], ("current-context",))
+    cluster, cluster_at = _find_entry(file, "cluster", context["cluster"], (*at, "cluster"))
+    user, user_at = _find_entry(file, "user", context["user"], (*at, "user")) if context.get("user") else ({}, at)
     _check_url(file, cluster, (*cluster_at, "server"), ("https", "http"))
     _check_url(file, cluster, (*cluster_at, "proxy-url"), ("http", "socks5"))
     authority = _inline_pem(file, cluster, (*cluster_at, "certificate-authority"), b"CERTIFICATE")
@@ -147,7 +147,7 @@ def webhook_client(kubeconfig: str) -> tuple[Transport, str]:
     return transport(connection, "knarr-audit"), cluster["server"]
 
 
-def _entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[dict[str, Any], Steps]:
+def _find_entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[dict[str, Any], Steps]:
     """The context, cluster or user with this name, and where it is."""
     for index, each in enumerate(file.value.get(f"{kind}s", ())):
         if each.get("name") == name:

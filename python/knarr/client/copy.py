@@ -31,7 +31,7 @@ class Container:
     output: Callable[[int, bytes], None]
 
 
-def _messages(session: Session) -> Iterator[tuple[int, bytes]]:
+def _read_messages(session: Session) -> Iterator[tuple[int, bytes]]:
     while (message := finish(session.read())) is not None:
         yield message
 
@@ -43,7 +43,7 @@ def is_directory(container: Container, path: str) -> bool:
     """Whether the path is a directory in the container. A failure gives False; the copy will report it."""
     try:
         session = container.start(["test", "-d", path], False)
-        for _ in _messages(session):
+        for _ in _read_messages(session):
             pass
     except ApiError:
         return False
@@ -58,7 +58,7 @@ def upload(container: Container, source: Path, path: str, *, preserve: bool = Tr
     session = container.start(["tar", *options, "-xmf", "-", "-C", posixpath.dirname(path) or "."], True)
     packer = _Packer(session, source, posixpath.basename(path))
     packer.start()
-    for message in _messages(session):
+    for message in _read_messages(session):
         container.output(*message)
     packer.join()
     if packer.error is not None:
@@ -83,7 +83,7 @@ class _Packer(threading.Thread):
         try:
             try:
                 with tarfile.open(None, "w|", stream, _BLOCK_BYTES, format=tarfile.GNU_FORMAT) as archive:
-                    for path, name in _files(self._source, self._name_inside):
+                    for path, name in _walk_files(self._source, self._name_inside):
                         archive.add(path, name, recursive=False)
             except OSError as error:
                 self.error = error
@@ -92,14 +92,14 @@ class _Packer(threading.Thread):
             return  # the command has ended early; its exit code says why
 
 
-def _files(path: Path, name: str) -> Iterator[tuple[Path, str]]:
+def _walk_files(path: Path, name: str) -> Iterator[tuple[Path, str]]:
     """Everything below a path, with its name in the archive. Only an empty directory gets an entry, so that existing
     ones keep their permissions."""
     inside = sorted(path.iterdir()) if path.is_dir() and not path.is_symlink() else []
     if not inside:
         yield path, name
     for each in inside:
-        yield from _files(each, f"{name}/{each.name}")
+        yield from _walk_files(each, f"{name}/{each.name}")
 
 
 # ---- from a container ----
@@ -141,14 +141,14 @@ class _Archive:
         self._container, self._path, self._retries_max, self._report = container, path, retries_max, report
         self._retries = 0
         self._bytes = 0
-        self._begin(0)
+        self._start_tar(0)
 
-    def _begin(self, first: int) -> None:
+    def _start_tar(self, first: int) -> None:
         command = ["tar", "cf", "-", self._path]
         if self._retries_max:
             command = ["sh", "-c", f"{shlex.join(command)} | tail -c+{first}"]
         self._session = self._container.start(command, False)
-        self._messages = _messages(self._session)
+        self._messages = _read_messages(self._session)
 
     def read(self, size: int) -> bytes:
         """Return the next chunk, regardless of `size`."""
@@ -173,7 +173,7 @@ class _Archive:
                 return b""
             self._retries += 1
             self._report(f"Resuming copy at {self._bytes} bytes, retry {self._retries}/{self._retries_max}")
-            self._begin(self._bytes + 1)
+            self._start_tar(self._bytes + 1)
 
     def finish(self) -> Session:
         """Wait for tar to end. What it prints after the archive matters only if it has failed."""

@@ -54,18 +54,18 @@ class Verdict(NamedTuple):
 
 async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
     """Decide whether to remove a pod, after reading its DaemonSet."""
-    if name := _daemon_set(pod):
+    if name := _daemon_set_name(pod):
         try:
             await http.get(DAEMON_SETS, name, pod["metadata"]["namespace"])
         except ApiError as error:
-            return verdict(pod, options, error)
-    return verdict(pod, options)
+            return drain_verdict(pod, options, error)
+    return drain_verdict(pod, options)
 
 
-def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) -> Verdict:
+def drain_verdict(pod: Object, options: Options, owner_error: ApiError | None = None) -> Verdict:
     """Decide whether to remove a pod. owner_error: why the pod's DaemonSet cannot be read."""
     # A DaemonSet ignores that a node is unschedulable: it would create the pod again.
-    if _daemon_set(pod) and not (isinstance(owner_error, NotFound) and options.force):
+    if _daemon_set_name(pod) and not (isinstance(owner_error, NotFound) and options.force):
         if owner_error is not None:
             return Verdict(remove=False, error=owner_error.message)
         if options.ignore_daemonsets:
@@ -84,7 +84,7 @@ def is_overdue(pod: Object, options: Options) -> bool:
     return bool(seconds > 0 and deadline and time.time() - parse_time(deadline).timestamp() > seconds)
 
 
-def _daemon_set(pod: Object) -> str:
+def _daemon_set_name(pod: Object) -> str:
     """The name of the DaemonSet of a pod that has not ended, or ""."""
     owner = find_controller(pod["metadata"].get("ownerReferences"))
     if owner is None or (owner["apiVersion"], owner["kind"]) != ("apps/v1", "DaemonSet") or has_ended(pod):
@@ -132,7 +132,9 @@ async def cordon(http: HttpClient, node: str, *, unschedulable: bool = True, dry
 async def evict(http: HttpClient, namespace: str, name: str, options: Options) -> None:
     """Evict a pod. Raises TooManyRequests while a PodDisruptionBudget does not allow it."""
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
-    await http.call("POST", PODS.path(namespace, name, "eviction"), None, eviction | {"deleteOptions": _body(options)})
+    await http.call(
+        "POST", PODS.path(namespace, name, "eviction"), None, eviction | {"deleteOptions": _delete_options(options)}
+    )
 
 
 def remove(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
@@ -187,7 +189,7 @@ async def _delete(http: HttpClient, pods: list[Object], options: Options, say: P
     for pod in pods:
         try:
             path = PODS.path(pod["metadata"]["namespace"], pod["metadata"]["name"])
-            await http.call("DELETE", path, None, _body(options))
+            await http.call("DELETE", path, None, _delete_options(options))
         except NotFound:
             continue
         except ApiError as error:
@@ -221,6 +223,6 @@ async def _remaining_pods(
     return remaining
 
 
-def _body(options: Options) -> Object:
+def _delete_options(options: Options) -> Object:
     grace = {} if options.grace_period is None else {"gracePeriodSeconds": options.grace_period}
     return grace | ({"dryRun": ["All"]} if options.dry_run else {})

@@ -104,7 +104,7 @@ _BY_REASON = {each.reason: each for each in _BY_CODE.values()}
 _BY_REASON |= {"AlreadyExists": AlreadyExists, "Gone": Expired, "Timeout": ServerTimeout}
 
 
-def of_status(status: dict[str, Any], code: int = 0, retry_after: float | None = None) -> ApiError:
+def error_from_status(status: dict[str, Any], code: int = 0, retry_after: float | None = None) -> ApiError:
     """The exception for a Status object. code: the HTTP status, in case the object has none."""
     code = int(status.get("code") or code)
     reason = str(status.get("reason") or "")
@@ -115,14 +115,14 @@ def of_status(status: dict[str, Any], code: int = 0, retry_after: float | None =
     return cls(code, reason, str(status.get("message") or f"the server answered {code}"), details, retry_after)
 
 
-def of_answer(code: int, body: bytes, retry_after: float | None = None) -> ApiError:
+def error_from_response(code: int, body: bytes, retry_after: float | None = None) -> ApiError:
     """The exception for an HTTP response >= 400, with any body."""
     try:
         status = json.loads(body)
     except ValueError:
         status = None
     if isinstance(status, dict) and status.get("kind") == "Status":
-        return of_status(status, code, retry_after)
+        return error_from_status(status, code, retry_after)
     text = body[:200].decode(errors="replace").strip()
     error = _BY_CODE.get(code, ApiError)(code, "", text or f"the server answered {code}", None, retry_after)
     error.body = body

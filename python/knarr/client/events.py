@@ -26,11 +26,11 @@ from knarr.kits.text.timestamps import format_time
 _log = logging.getLogger(__name__)
 
 _BURST: Final = 25
-_REFILL: Final = 300.0  # seconds until one more event is allowed
+_REFILL_SECONDS: Final = 300.0  # seconds until one more event is allowed
 _SIMILAR_MAX: Final = 10
 _SIMILAR_WINDOW: Final = 600.0  # seconds
-_CACHE: Final = 4096  # entries of each table
-_DUE_MAX: Final = 1000  # events waiting to be sent; beyond it, the namespace with the most loses its newest
+_CACHE_ENTRIES_MAX: Final = 4096  # entries of each table
+_PENDING_MAX: Final = 1000  # events waiting to be sent; beyond it, the namespace with the most loses its newest
 _COMBINED: Final = "(combined from similar events): "
 _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
@@ -80,7 +80,7 @@ class Correlator:
             messages.add(message)
         _put_lru(self._similar, kind, (now, messages))
         tokens, at = self._buckets.get(subject, (float(_BURST), now))
-        tokens = min(float(_BURST), tokens + (now - at) / _REFILL)
+        tokens = min(float(_BURST), tokens + (now - at) / _REFILL_SECONDS)
         _put_lru(self._buckets, subject, (tokens - 1 if tokens >= 1 else tokens, now))
         if tokens < 1:
             return None
@@ -116,7 +116,7 @@ class Recorder:
         first, times = (before.at[0], before.times) if before is not None else (now, 0)
         due[key] = _PendingEvent(replace(event, message=message), message, times + 1, (first, now))
         self._due_count += before is None
-        if self._due_count > _DUE_MAX:
+        if self._due_count > _PENDING_MAX:
             namespace, longest = max(self._due.items(), key=lambda item: len(item[1]))
             self.dropped += longest.popitem()[1].times
             self._due_count -= 1
@@ -137,7 +137,7 @@ class Recorder:
     async def _send(self, due: dict[tuple[str, ...], _PendingEvent]) -> dict[tuple[str, ...], _PendingEvent]:
         """Send events. Returns those whose Event object no longer exists."""
         sent = [self._sent.get(key) for key in due]
-        outcomes = await self._client.execute(list(map(self._step, due.values(), sent)))
+        outcomes = await self._client.execute(list(map(self._build_request, due.values(), sent)))
         expired: dict[tuple[str, ...], _PendingEvent] = {}
         for (key, each), known, outcome in zip(due.items(), sent, outcomes, strict=True):
             if isinstance(outcome, Written):
@@ -150,7 +150,7 @@ class Recorder:
                 _log.info("event not recorded", extra={"reason": each.event.reason, "error": str(outcome)})
         return expired
 
-    def _step(self, due: _PendingEvent, known: _SentEvent | None) -> Step:
+    def _build_request(self, due: _PendingEvent, known: _SentEvent | None) -> Step:
         event, message, times, (first, last) = due
         namespace = event.regarding.get("namespace") or "default"
         if known is not None:
@@ -179,5 +179,5 @@ class Recorder:
 def _put_lru(table: OrderedDict[Any, Any], key: Any, value: Any) -> None:
     table[key] = value
     table.move_to_end(key)
-    if len(table) > _CACHE:
+    if len(table) > _CACHE_ENTRIES_MAX:
         table.popitem(last=False)

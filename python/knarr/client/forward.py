@@ -72,14 +72,14 @@ class Forwarder:
         with connection:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             try:
-                channels = self._do(self._http.transport.socket, self._path, _PROTOCOL)
+                channels = self._call_blocking(self._http.transport.socket, self._path, _PROTOCOL)
             except ApiError as failure:
                 return self._on_error(str(failure))
             sender = _start_thread(self._send, connection, channels)
             error = self._receive(connection, channels)
             with suppress(OSError):  # the client has reset the connection
                 connection.shutdown(socket.SHUT_RDWR)
-            self._do(channels.close)
+            self._call_blocking(channels.close)
             sender.join()
         if error:
             self._on_error(error)
@@ -88,15 +88,15 @@ class Forwarder:
         """Copy the client's data to the pod. The pod may still respond after the client has finished."""
         try:
             while data := connection.recv(_READ_BYTES):
-                self._do(channels.send, _DATA, data)
+                self._call_blocking(channels.send, _DATA, data)
         except (ApiError, OSError):
-            self._do(channels.close)
+            self._call_blocking(channels.close)
 
     def _receive(self, connection: socket.socket, channels: Any) -> str:
         """Copy the pod's data to the client. Returns the node's error if it could not connect, otherwise ""."""
         begun = set[int]()
         with suppress(ApiError, OSError):
-            while (message := self._do(channels.next)) is not None:
+            while (message := self._call_blocking(channels.next)) is not None:
                 channel, data = message
                 if channel not in begun:
                     begun.add(channel)
@@ -107,7 +107,7 @@ class Forwarder:
                     return str(data, errors="replace")
         return ""
 
-    def _do(self, method: Callable[..., Any], *arguments: Any) -> Any:
+    def _call_blocking(self, method: Callable[..., Any], *arguments: Any) -> Any:
         return finish(self._http.wire.do(method, *arguments))
 
 

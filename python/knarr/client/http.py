@@ -18,7 +18,7 @@ from urllib.parse import quote, urlencode
 from weakref import WeakSet
 
 from knarr._core import Transport
-from knarr.client.errors import ApiError, ConnectionFailed, of_answer, of_status
+from knarr.client.errors import ApiError, ConnectionFailed, error_from_response, error_from_status
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.protocol import Object, Params, PatchBody, PatchType, Preconditions, Resource, WatchEvent
 from knarr.client.wire import Blocking, Wire
@@ -32,11 +32,11 @@ PATCH_TYPES: Final[dict[str, str]] = {
 _READ_TIMEOUT: Final = 60.0  # timeout of one response, in seconds
 
 
-def failure(code: int, body: bytes, retry_after: int | None) -> ApiError:
+def transport_error(code: int, body: bytes, retry_after: int | None) -> ApiError:
     """The exception that the core raises. code 0: there was no response, and the body has the reason."""
     if code == 0:
         return ConnectionFailed(body.decode(errors="replace"))
-    return of_answer(code, body, retry_after)
+    return error_from_response(code, body, retry_after)
 
 
 def transport(connection: Connection, user_agent: str, objects: type[dict[str, Any]] | None = None) -> Transport:
@@ -54,7 +54,7 @@ def transport(connection: Connection, user_agent: str, objects: type[dict[str, A
     try:
         return Transport(
             list(connection.servers),
-            fail=failure,
+            fail=transport_error,
             object=objects,
             ca=connection.ca,
             ca_file=ca_file if ca == connection.ca else "",
@@ -153,7 +153,7 @@ class HttpClient:
         field_selector: str = "",
         params: Params | None = None,
     ) -> Object:
-        query = _query(params, labelSelector=label_selector, fieldSelector=field_selector)
+        query = _merge_params(params, labelSelector=label_selector, fieldSelector=field_selector)
         return await self.call("GET", resource.path(namespace), query)
 
     async def watch(
@@ -168,7 +168,7 @@ class HttpClient:
         bookmarks: bool = True,
         params: Params | None = None,
     ) -> AsyncIterator[WatchEvent]:
-        query = _query(
+        query = _merge_params(
             params,
             watch="true",
             resourceVersion=resource_version,
@@ -185,7 +185,7 @@ class HttpClient:
                 return
             for event in several:
                 if event["type"] == "ERROR":
-                    raise of_status(event["object"])
+                    raise error_from_status(event["object"])
                 yield WatchEvent(event["type"], event["object"])
 
     async def create(
@@ -222,7 +222,7 @@ class HttpClient:
         force: bool = False,
         subresource: str = "",
     ) -> Object:
-        query = _query(None, fieldManager=field_manager, force="true" if force else "")
+        query = _merge_params(None, fieldManager=field_manager, force="true" if force else "")
         path = resource.path(namespace, name, subresource)
         return await self.call("PATCH", path, query, body, PATCH_TYPES["apply"])
 
@@ -339,7 +339,7 @@ def delete_options(grace_period: int | None, propagation: str, preconditions: Pr
     return options
 
 
-def _query(params: Params | None, **given: str) -> dict[str, str]:
+def _merge_params(params: Params | None, **given: str) -> dict[str, str]:
     query = dict(params or {})
     query.update((key, value) for key, value in given.items() if value)
     return query

@@ -27,7 +27,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from knarr.client.errors import ApiError, Expired, TooManyRequests, of_status
+from knarr.client.errors import ApiError, Expired, TooManyRequests, error_from_status
 from knarr.client.http import HttpClient
 from knarr.client.large_events import LargeEvents, decode_header
 from knarr.client.protocol import Client, Object, Resource
@@ -44,8 +44,10 @@ _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
 _SHORT_WATCHES_MAX: Final = 100  # After this many short watches in a row, the informer backs off.
 _WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
-_FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
-_RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
+_REPORT_FAILURE_SECONDS: Final = (
+    20.0  # seconds of failures before they are reported; a restart of the server takes less
+)
+_RECOVERY_SECONDS: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
 _ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
 
 
@@ -141,7 +143,7 @@ class Informer:
         finally:
             if self._large_events:
                 self._large_events.pause()
-            self._report(None)
+            self._report_health(None)
 
     async def _run(self) -> None:
         while True:
@@ -153,35 +155,35 @@ class Informer:
                 if isinstance(error, Expired) or _is_revision_too_large(error):
                     _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
                     self._revision = ""
-                    await self._wait(None)
+                    await self._back_off(None)
                     continue
                 self._record_failure(error)
                 _log.warning(
                     "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}
                 )
-                await self._wait(error.retry_after if isinstance(error, TooManyRequests) else None)
+                await self._back_off(error.retry_after if isinstance(error, TooManyRequests) else None)
 
     def _record_failure(self, error: ApiError) -> None:
         self.failures += 1
         if self._failing_since is None:
             self._failing_since = time.monotonic()
-        if time.monotonic() - self._failing_since >= _FAILING:
+        if time.monotonic() - self._failing_since >= _REPORT_FAILURE_SECONDS:
             self.error = error
-            self._report(str(error))
+            self._report_health(str(error))
             self._on_error_change()
 
     def _on_watch_opened(self) -> None:
         if self._failing_since is not None:
-            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._clear_error)
+            self._recovery = asyncio.get_running_loop().call_later(_RECOVERY_SECONDS, self._clear_error)
 
     def _clear_error(self) -> None:
         self._failing_since = None
         if self.error is not None:
             self.error = None
-            self._report(None)
+            self._report_health(None)
             self._on_error_change()
 
-    def _report(self, reason: str | None) -> None:
+    def _report_health(self, reason: str | None) -> None:
         report_member(f"watch/{self.resource.group_resource}", self, reason)
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
@@ -233,9 +235,9 @@ class Informer:
             elif time.monotonic() - began < 1.0:
                 self._short_watches += 1
         if self._short_watches > _SHORT_WATCHES_MAX:  # if a server keeps ending watches immediately, increase the delay
-            await self._wait(None)
+            await self._back_off(None)
 
-    async def _wait(self, retry_after: float | None) -> None:
+    async def _back_off(self, retry_after: float | None) -> None:
         pause = retry_after if retry_after is not None else self._backoff * (1 + self._random.random())
         self._backoff = min(self._backoff * 2, _BACKOFF_MAX)
         await asyncio.sleep(pause)
@@ -319,7 +321,7 @@ class _ParsingSink(ABC):
         """Apply one event, and return its revision. That is read first, because a handler may change the object."""
         event: Object = self._decoder.decode(line.decode())
         if event["type"] == "ERROR":
-            raise of_status(event["object"])
+            raise error_from_status(event["object"])
         revision: str = event["object"]["metadata"]["resourceVersion"]
         if event["type"] != "BOOKMARK":
             self._apply(event)

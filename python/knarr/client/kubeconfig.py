@@ -92,7 +92,7 @@ def load_kubeconfig(
     where = os.pathsep.join(map(str, files))
     try:
         merged = _merge(files)
-        return _connection(merged, _context(merged, context, cluster, user, where), where)
+        return _build_connection(merged, _select_context(merged, context, cluster, user, where), where)
     except (KeyError, TypeError, AttributeError, binascii.Error) as error:
         raise ConfigError(f"{where}: not a usable kubeconfig: {error!r}") from error
 
@@ -155,7 +155,7 @@ def _merge(files: list[Path]) -> Object:
     return merged
 
 
-def _context(merged: Object, name: str, cluster: str, user: str, where: str) -> Object:
+def _select_context(merged: Object, name: str, cluster: str, user: str, where: str) -> Object:
     name = name or merged["current-context"]
     if not name and not cluster:
         known = ", ".join(merged["contexts"]) or "none"
@@ -165,7 +165,7 @@ def _context(merged: Object, name: str, cluster: str, user: str, where: str) -> 
     return chosen | {field: value for field, value in (("cluster", cluster), ("user", user)) if value}
 
 
-def _connection(merged: Object, chosen: Object, where: str) -> Connection:
+def _build_connection(merged: Object, chosen: Object, where: str) -> Connection:
     cluster = _find_entry(merged, "clusters", chosen["cluster"], where)
     user: Object = _find_entry(merged, "users", chosen["user"], where) if chosen.get("user") else {"": Path()}
     if "auth-provider" in user:
@@ -175,24 +175,24 @@ def _connection(merged: Object, chosen: Object, where: str) -> Connection:
         )
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
-    ca = _pem(cluster, "certificate-authority")
+    ca = _read_pem(cluster, "certificate-authority")
     is_ca_in_file = ca and not cluster.get("certificate-authority-data")
     return Connection(
         servers=(server,),
         ca=ca,
         ca_file=(str(cluster[""] / cluster["certificate-authority"]), ca) if is_ca_in_file else None,
-        certificate=_pem(user, "client-certificate"),
-        key=_pem(user, "client-key"),
+        certificate=_read_pem(user, "client-certificate"),
+        key=_read_pem(user, "client-key"),
         token=user.get("token") or "",
         token_file=str(user[""] / user["tokenFile"]) if user.get("tokenFile") else "",
         server_name=cluster.get("tls-server-name") or "",
         insecure=bool(cluster.get("insecure-skip-tls-verify")),
         namespace=chosen.get("namespace") or "default",
         basic=basic,
-        exec=_plugin(user, cluster, server) if user.get("exec") and not _has_credentials(user) else None,
-        files=_files(user),
+        exec=_exec_plugin_config(user, cluster, server) if user.get("exec") and not _has_credentials(user) else None,
+        files=_client_certificate_files(user),
         proxy=cluster.get("proxy-url") or _proxy_of_environment(server),
-        headers=_impersonation(user, f"{where}: user {chosen.get('user')!r}"),
+        headers=_impersonation_headers(user, f"{where}: user {chosen.get('user')!r}"),
     )
 
 
@@ -202,7 +202,7 @@ def _has_credentials(user: Object) -> bool:
     return has_pair or any(user.get(name) for name in ("token", "tokenFile", "username"))
 
 
-def _impersonation(user: Object, where: str) -> Headers:
+def _impersonation_headers(user: Object, where: str) -> Headers:
     name, uid = user.get("as") or "", user.get("as-uid") or ""
     groups, extra = user.get("as-groups") or [], user.get("as-user-extra") or {}
     if not name and (uid or groups or extra):
@@ -226,7 +226,7 @@ def _format_names(known: Iterable[str]) -> str:
     return f"; it has {names}" if names else ""
 
 
-def _pem(section: Object, field_name: str) -> bytes:
+def _read_pem(section: Object, field_name: str) -> bytes:
     """`field-data` (base64), or the content of the file in `field`; the data has priority, as in client-go."""
     data = section.get(f"{field_name}-data")
     if data:
@@ -235,7 +235,7 @@ def _pem(section: Object, field_name: str) -> bytes:
     return (section[""] / name).read_bytes() if name else b""
 
 
-def _files(user: Object) -> tuple[str, str] | None:
+def _client_certificate_files(user: Object) -> tuple[str, str] | None:
     names = [user.get(name) for name in ("client-certificate", "client-key")]
     if not all(names) or any(user.get(f"{name}-data") for name in ("client-certificate", "client-key")):
         return None
@@ -243,13 +243,13 @@ def _files(user: Object) -> tuple[str, str] | None:
     return certificate, key
 
 
-def _plugin(user: Object, cluster: Object, server: str) -> Object:
+def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:
     """An exec plugin, in the form that the core uses. Source: client-go `plugin/pkg/client/auth/exec`."""
     given = user["exec"]
     interactive = given.get("interactiveMode") != "Never" and os.isatty(0)
     spec: Object = {"interactive": interactive}
     if given.get("provideClusterInfo"):
-        ca = _pem(cluster, "certificate-authority")
+        ca = _read_pem(cluster, "certificate-authority")
         about = {
             "server": server,
             "tls-server-name": cluster.get("tls-server-name"),

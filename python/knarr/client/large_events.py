@@ -49,7 +49,7 @@ class LargeEvents:
 
     def put(self, namespace: str, name: str, line: bytes) -> None:
         self._waiting.setdefault(namespace, {})[name] = line
-        self._start(namespace)
+        self._ensure_worker(namespace)
 
     def discard(self, namespace: str, name: str) -> None:
         """Drop an object's event, because a newer one was applied."""
@@ -65,9 +65,9 @@ class LargeEvents:
 
     def resume(self) -> None:
         for namespace in self._waiting:
-            self._start(namespace)
+            self._ensure_worker(namespace)
 
-    def _start(self, namespace: str) -> None:
+    def _ensure_worker(self, namespace: str) -> None:
         if namespace not in self._workers:
             self._workers[namespace] = asyncio.create_task(self._drain(namespace))
 

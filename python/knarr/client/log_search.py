@@ -109,13 +109,13 @@ def nanoseconds(name: str, moment: Moment | None) -> int | None:
     if moment is None:
         return None
     try:
-        return min(max(_nanoseconds(moment), 0), _NANOSECONDS_MAX)
+        return min(max(_moment_to_nanoseconds(moment), 0), _NANOSECONDS_MAX)
     except (ValueError, TypeError, OverflowError):
         expected = "a time ago such as 2h, or a time with its zone such as 2026-01-31T10:00:00Z"
         raise InputError(f"{name} must be {expected}, not {moment!r}") from None
 
 
-def _nanoseconds(moment: Moment) -> int:
+def _moment_to_nanoseconds(moment: Moment) -> int:
     if isinstance(moment, datetime):
         return (moment - _EPOCH) // timedelta(microseconds=1) * 1000
     if isinstance(moment, str):
@@ -168,7 +168,7 @@ async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes
                 if lines:
                     yield lines
                     lines = []
-                match _control_record(encoded):
+                match _parse_control_record(encoded):
                     case {"end": True, "partial": True}:
                         raise PartialResult(tuple(unavailable))
                     case {"end": True}:
@@ -182,19 +182,19 @@ async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes
     except (NotFound, Forbidden) as error:
         if error.details.get("kind"):
             raise
-        raise _unsupported() from None  # the error is about the path itself
+        raise _unsupported_error() from None  # the error is about the path itself
     except ConnectionFailed:
         if not started:
             raise
     raise ConnectionFailed("the log search was cut off, so its result is partial")
 
 
-def _control_record(encoded: bytes) -> object:
+def _parse_control_record(encoded: bytes) -> object:
     try:
         return json.loads(encoded)
     except ValueError:
-        raise _unsupported() from None
+        raise _unsupported_error() from None
 
 
-def _unsupported() -> NotFound:
+def _unsupported_error() -> NotFound:
     return NotFound(404, "NotFound", "this server cannot search logs: it is not knarr, or an older release")

@@ -28,7 +28,7 @@ _KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
 _HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
-class _Login(NamedTuple):
+class _Credentials(NamedTuple):
     """The user's credentials, from the kubeconfig or a credential plugin."""
 
     token: str
@@ -37,7 +37,7 @@ class _Login(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
+class HttpHead:
     """The first lines of a request or a response."""
 
     first: tuple[str, str, str]  # three words: method, target, version; or version, code, reason
@@ -55,14 +55,14 @@ class Head:
         return "\r\n".join([*lines, "", ""]).encode("latin-1")
 
 
-async def read_head(reader: asyncio.StreamReader) -> Head:
+async def read_head(reader: asyncio.StreamReader) -> HttpHead:
     """Read the start line and headers. Raises ValueError if they are not HTTP, and IncompleteReadError at EOF."""
     lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
     first = [*lines[0].split(" ", 2), ""]  # a response may lack the reason
     pairs = [line.partition(":") for line in lines[1:] if line]
     if len(first) < 3 or not all(name and colon and name == name.strip() for name, colon, _ in pairs):
         raise ValueError("not HTTP")
-    return Head((first[0], first[1], first[2]), tuple((name, value.strip()) for name, _, value in pairs))
+    return HttpHead((first[0], first[1], first[2]), tuple((name, value.strip()) for name, _, value in pairs))
 
 
 class Tunnel:
@@ -75,7 +75,7 @@ class Tunnel:
         self._connection = connection
         self._keepalive_seconds = min(ceil(keepalive_seconds), _KEEPALIVE_SECONDS_MAX)
         self._server = urlsplit(connection.servers[0])
-        self._login: _Login | None = None
+        self._login: _Credentials | None = None
         self._turn = asyncio.Lock()  # a plugin that asks for a password must not run twice
 
     @property
@@ -90,12 +90,12 @@ class Tunnel:
     async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, list[tuple[str, str]]]:
         """A connection, and the headers that identify the user. Raises OSError and ConfigError."""
         async with self._turn:
-            login = await asyncio.to_thread(self._log_in)
+            login = await asyncio.to_thread(self._load_credentials)
         secure = self._server.scheme != "http"
         reader, writer = await asyncio.open_connection(
             self._server.hostname,
             self._server.port or (443 if secure else 80),
-            ssl=self._context(login.certificate) if secure else None,
+            ssl=self._tls_context(login.certificate) if secure else None,
             server_hostname=(self._connection.server_name or self._server.hostname) if secure else None,
         )
         if self._keepalive_seconds > 0:
@@ -110,7 +110,7 @@ class Tunnel:
             headers.append(("Authorization", f"Basic {b64encode(self._connection.basic.encode()).decode()}"))
         return reader, writer, headers
 
-    def _log_in(self) -> _Login:
+    def _load_credentials(self) -> _Credentials:
         found = self._connection
         if found.exec:
             now = datetime.now(UTC)
@@ -118,9 +118,9 @@ class Tunnel:
                 self._login = _run_plugin(found.exec)
             return self._login
         token = Path(found.token_file).read_text().strip() if found.token_file else found.token
-        return _Login(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
+        return _Credentials(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
 
-    def _context(self, certificate: str) -> ssl.SSLContext:
+    def _tls_context(self, certificate: str) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=self._connection.ca.decode() or None)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would reject CAs that Go accepts
         if self._connection.insecure:
@@ -141,7 +141,7 @@ async def server_time(connection: Connection, timeout_seconds: float) -> datetim
     async with asyncio.timeout(timeout_seconds):
         reader, writer, identity = await tunnel.open()
         try:
-            request = Head(("GET", f"{tunnel.path}/livez", "HTTP/1.1"), tuple(identity))
+            request = HttpHead(("GET", f"{tunnel.path}/livez", "HTTP/1.1"), tuple(identity))
             writer.write(request.with_headers([("Host", tunnel.host)]))
             date = (await read_head(reader)).get("date")
         finally:
@@ -149,7 +149,7 @@ async def server_time(connection: Connection, timeout_seconds: float) -> datetim
     return parsedate_to_datetime(date) if date else None
 
 
-def _run_plugin(plugin: dict[str, Any]) -> _Login:
+def _run_plugin(plugin: dict[str, Any]) -> _Credentials:
     """Run a credential plugin. Source: client-go `plugin/pkg/client/auth/exec`."""
     command = [plugin["command"], *plugin["arguments"]]
     environment = os.environ | dict(plugin["environment"]) | {"KUBERNETES_EXEC_INFO": plugin["info"]}
@@ -162,7 +162,7 @@ def _run_plugin(plugin: dict[str, Any]) -> _Login:
         raise ConfigError(f"the credential plugin {plugin['command']} failed: {error}{hint}") from None
     pair = [status.get("clientCertificateData"), status.get("clientKeyData")]
     expires = status.get("expirationTimestamp")
-    return _Login(
+    return _Credentials(
         status.get("token") or "",
         "\n".join(pair) if all(pair) else "",
         parse_time(expires) if expires else None,

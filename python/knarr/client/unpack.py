@@ -35,10 +35,10 @@ def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: Skip | None =
             skip(member, os.path.normpath(target.joinpath(*steps)))
         else:
             original = root.joinpath(*_relative_parts(top, member.linkname)) if member.islnk() else None
-            _write(archive, member, root.joinpath(*steps), original)
+            _extract_entry(archive, member, root.joinpath(*steps), original)
 
 
-def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, original: Path | None) -> None:
+def _extract_entry(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, original: Path | None) -> None:
     """Extract one entry. original: the earlier file that a hard link names."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.isdir():
@@ -52,9 +52,9 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, origin
 
 
 def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, root: Path) -> None:
-    path = _destination(root, top, member.name)
+    path = _safe_destination(root, top, member.name)
     if member.isdir():
-        return _write(archive, member, path, None)
+        return _extract_entry(archive, member, path, None)
     if not (member.isfile() or member.issym() or member.islnk()):
         raise UnsafeArchiveError(f"{member.name} is not a file, directory or link")
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -67,14 +67,14 @@ def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top:
             raise UnsafeArchiveError(f"{member.name} links to {member.linkname}, outside {root.parent}")
         path.unlink(missing_ok=True)
         return path.symlink_to(link)
-    original = _destination(root, top, member.linkname) if member.islnk() else None
+    original = _safe_destination(root, top, member.linkname) if member.islnk() else None
     if original is not None and original.is_symlink():
         raise UnsafeArchiveError(f"{member.name} is a hard link to the symbolic link {member.linkname}")
     if path.is_symlink():
         path.unlink()
     path.touch(0o600)
     path.chmod(member.mode & 0o755 | 0o600)
-    _write(archive, member, path, original)
+    _extract_entry(archive, member, path, original)
     os.utime(path, (member.mtime, member.mtime))
 
 
@@ -86,7 +86,7 @@ def _relative_parts(top: str, name: str) -> tuple[str, ...]:
     return path.relative_to(top).parts
 
 
-def _destination(root: Path, top: str, name: str) -> Path:
+def _safe_destination(root: Path, top: str, name: str) -> Path:
     path = root
     for step in _relative_parts(top, name):
         if step == ".." or path.is_symlink():

@@ -118,21 +118,30 @@ def selector_of(item: Object) -> str:
 # ---- which pod is the best ----
 
 
-def by_logging(pod: Object) -> tuple[Any, ...]:
+def logs_sort_key(pod: Object) -> tuple[Any, ...]:
     """The order for logs: prefers long-running pods, then those that have restarted."""
-    restarts, sidecar_restarts = _restarts(pod)
+    restarts, sidecar_restarts = _max_restart_counts(pod)
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 0)
     ready = _ready_since(pod)
-    return _is_unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _created(pod)
+    return _is_unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _creation_time(pod)
 
 
-def by_activity(pod: Object) -> tuple[Any, ...]:
+def exec_sort_key(pod: Object) -> tuple[Any, ...]:
     """The order for commands: prefers long-running pods, then those that have not restarted."""
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 2)
     deleted = pod["metadata"].get("deletionTimestamp")
     ready = _ready_since(pod)
     leaving = -seconds_or_zero(deleted) if deleted else 0
-    return _is_unassigned(pod), rank, ready is None, bool(deleted), leaving, ready or 0, *_restarts(pod), _created(pod)
+    return (
+        _is_unassigned(pod),
+        rank,
+        ready is None,
+        bool(deleted),
+        leaving,
+        ready or 0,
+        *_max_restart_counts(pod),
+        _creation_time(pod),
+    )
 
 
 def _is_unassigned(pod: Object) -> bool:
@@ -144,7 +153,7 @@ def _phase(pod: Object) -> str:
     return phase
 
 
-def _created(pod: Object) -> float:
+def _creation_time(pod: Object) -> float:
     return seconds_or_zero(pod["metadata"]["creationTimestamp"])
 
 
@@ -159,7 +168,7 @@ def _ready_since(pod: Object) -> float | None:
     return None
 
 
-def _restarts(pod: Object) -> tuple[int, int]:
+def _max_restart_counts(pod: Object) -> tuple[int, int]:
     """The highest restart count of a container, and that of a sidecar."""
     status = pod.get("status") or {}
     sidecars = {

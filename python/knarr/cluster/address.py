@@ -70,6 +70,6 @@ def is_local(address: str) -> bool:
     return True
 
 
-def bracketed(address: str) -> str:
+def bracket_ipv6(address: str) -> str:
     """An address in the form that URLs use."""
     return f"[{address}]" if ":" in address else address

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from knarr.cluster.refusal import Refusal, os_error_refusal
 
 
-def in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
+def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
     """Run `work` in a child, so that this process does not import its libraries. The child's Refusal is raised here.
     `failed` is the message for other errors, and `about` is the path for an OSError that names none."""
     reader, writer = os.pipe2(os.O_CLOEXEC)

@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster.address import bracketed as bracketed
+from knarr.cluster.address import bracket_ipv6 as bracket_ipv6
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.paths import Paths
 from knarr.cluster.paths import write_private as write_private
@@ -67,7 +67,7 @@ def is_given(value: Any) -> bool:
     return value is not None and value != ()
 
 
-def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
+def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     """The settings to run with: the given values, else the saved ones, else the defaults.
 
     given: field name to value, None for flags that were not used. Raises Refusal for an invalid value.
@@ -75,9 +75,9 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     directory = resolve_data_dir(data_dir)
     saved = saved_settings(directory)
     values = dict(saved)
-    store_settings.refuse_move(directory, values, given)
+    store_settings.refuse_store_change(directory, values, given)
     if "file_fields" in given:
-        forget_file_values(values, given["file_fields"])
+        drop_file_values(values, given["file_fields"])
     if given.get("node_ip") is not None:
         values["node_ip_detected"] = given["node_ip"] == "auto"
     values.update(
@@ -116,7 +116,7 @@ def with_defaults(config: Config, fields: Sequence[str]) -> Config:
     return dataclasses.replace(config, **defaults)
 
 
-def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
+def drop_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
     """Drop the saved values that the configuration file had or has now, so that a removed key gets its default."""
     saved.pop("overridden", None)
     kept = declarations.sticky_fields(joined=bool(saved.get("join")))
@@ -154,16 +154,16 @@ def load(data_dir: str | None) -> Config:
         raise Refusal(
             f"{directory} holds no cluster", "start one with `knarr up`, or name another directory with --data-dir"
         )
-    return settle(directory, {})
+    return resolve_config(directory, {})
 
 
 def saved_settings(directory: str) -> dict[str, Any]:
     """The saved settings by field; none if the directory holds no cluster. Raises Refusal."""
     paths = Paths(Path(directory))
-    return read_saved(paths.config) or read_saved(paths.config_copy)
+    return read_settings_file(paths.config) or read_settings_file(paths.config_copy)
 
 
-def read_saved(path: Path) -> dict[str, Any]:
+def read_settings_file(path: Path) -> dict[str, Any]:
     directory = path.parent
     try:
         values = json.loads(path.read_bytes())
@@ -198,6 +198,6 @@ def read_saved(path: Path) -> dict[str, Any]:
 def damage_error(path: Path, why: str) -> Refusal:
     copy, hint = Paths(path.parent).config_copy, "delete that file and run `knarr up` with all its flags again"
     with suppress(Refusal):
-        if path != copy and read_saved(copy):
+        if path != copy and read_settings_file(copy):
             hint = f"delete that file and run `knarr up`: {copy.name} has the same settings"
     return Refusal(f"{path} is damaged: {why}", hint)

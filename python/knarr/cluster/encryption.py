@@ -11,7 +11,7 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
 from knarr.cluster.config import Config
-from knarr.cluster.pki.key_file import check_directory, key_file, reporting_file_errors
+from knarr.cluster.pki.key_file import check_key_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
@@ -35,7 +35,7 @@ def backup_keys(config: Config) -> bytes | None:
 
 def restore_keys(config: Config, content: bytes) -> None:
     """Add the keys of a backup or of another master to this host's key file. Raises Refusal, OSError."""
-    check_directory(config)
+    check_key_directory(config)
     make_directory(config.paths.pki, 0o700)
     file = key_file(config)
     # Put the copy beside the key file, so that the keys never touch another disk.

@@ -28,7 +28,7 @@ NO_CLIENT = "install the package docker-cli (docker-ce-cli in Docker's own repos
 NO_BUILDER = "apt-get install docker.io and start it, or apt-get install buildah"
 
 
-def endpoint(config: Config) -> str:
+def local_docker_endpoint(config: Config) -> str:
     """The Docker that `docker` would use: that of DOCKER_HOST, or the node's own. Raises Refusal for a remote one."""
     given = os.environ.get("DOCKER_HOST", "") or config.docker or SOCKET
     if not given.startswith(("unix://", "/")):
@@ -42,11 +42,11 @@ def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say) 
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
         with translate_errors():
-            asyncio.run(_save(endpoint(config), name, archive))
+            asyncio.run(_export_image(local_docker_endpoint(config), name, archive))
         load(config, str(archive), nodes, say)
 
 
-async def _save(where: str, name: str, archive: Path) -> None:
+async def _export_image(where: str, name: str, archive: Path) -> None:
     await wait_for_engine(where, DOCKER_SECONDS)
     store = DockerStore(Engine(where))
     try:
@@ -63,9 +63,9 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
     require_image_store(config)
     if not any((Path(folder) / file).is_file() for file in ("Dockerfile", "Containerfile")):
         raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")
-    docker_runs = _docker_responds(endpoint(config))
+    docker_runs = _docker_responds(local_docker_endpoint(config))
     if docker_runs and shutil.which("docker") is not None:
-        _run("docker", "--host", _url(endpoint(config)), "build", "--tag", name, folder)
+        _run_builder("docker", "--host", _url(local_docker_endpoint(config)), "build", "--tag", name, folder)
         load_from_docker(config, name, nodes, say)
         return
     if shutil.which("buildah") is None:
@@ -74,8 +74,8 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
         raise Refusal("there is neither a running Docker nor buildah to build with", NO_BUILDER)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
-        _run("buildah", "build", "--tag", name, folder)
-        _run("buildah", "push", name, f"docker-archive:{archive}:{name}")
+        _run_builder("buildah", "build", "--tag", name, folder)
+        _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
         load(config, str(archive), nodes, say)
 
 
@@ -91,7 +91,7 @@ def _url(where: str) -> str:
     return where if where.startswith("unix://") else f"unix://{where}"
 
 
-def _run(*command: str) -> None:
+def _run_builder(*command: str) -> None:
     """Run a builder. Its output is progress, so it goes to standard error."""
     if subprocess.run(command, stdout=sys.stderr, check=False).returncode != 0:
         raise Refusal(f"{command[0]} failed", "its output above says why")

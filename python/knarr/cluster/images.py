@@ -110,17 +110,17 @@ def nodes_lacking(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[s
     """The names of the Ready nodes that lack the image, and those of the other nodes that lack it."""
     waiting: tuple[list[str], list[str]] = ([], [])
     for node in nodes:
-        if entry.is_for(node["metadata"]["name"]) and runs_images(node) and not has_image(node, entry):
+        if entry.is_for(node["metadata"]["name"]) and has_real_runtime(node) and not has_image(node, entry):
             waiting[0 if is_ready(node) else 1].append(node["metadata"]["name"])
     return waiting
 
 
-def listed(config: Config) -> list[Image]:
+def list_images(config: Config) -> list[Image]:
     """The cluster's list of images. Raises Refusal."""
 
     async def ask() -> list[Image]:
         async with admin_client(config) as client:
-            nodes = [node for node in await fetch_nodes(client) if runs_images(node)]
+            nodes = [node for node in await fetch_nodes(client) if has_real_runtime(node)]
             found = []
             for entry in entries(await read_image_list(client)):
                 wanted = [node for node in nodes if entry.is_for(node["metadata"]["name"])]
@@ -175,7 +175,7 @@ def has_image(node: Any, entry: Entry) -> bool:
     return any({entry.name, entry.reference} <= set(image["names"]) for image in images)
 
 
-def runs_images(node: Any) -> bool:
+def has_real_runtime(node: Any) -> bool:
     version: str = node.get("status", {}).get("nodeInfo", {}).get("containerRuntimeVersion", "")
     return not version.startswith("hollow:")
 

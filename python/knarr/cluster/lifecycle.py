@@ -15,7 +15,7 @@ import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from knarr.cluster.child import in_child
+from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config, load, saved_settings, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, os_error_refusal
@@ -26,7 +26,7 @@ from knarr.cluster.supervision.processes import (
     STOP_SECONDS_MAX,
     command,
     find_by_command_line,
-    role_of,
+    role_process,
     stop_unrecorded_roles,
     supervisor_of,
     try_lock,
@@ -123,7 +123,7 @@ def prepare_start(config: Config) -> None:
 
     try:
         run_preflight(config, say_on_stderr)
-        in_child(check_store, "the store could not be checked")
+        run_in_child(check_store, "the store could not be checked")
         prepare(config)
     except Refusal as refusal:
         # Record the failure only if it happened with the saved settings, not with new flags.
@@ -158,7 +158,7 @@ def run_preflight(config: Config, say: Say) -> None:
             raise Refusal(f"a cluster already runs in {config.data_dir}", "run `knarr down` first")
         stop_unrecorded_roles(config)
         os.close(lock)
-    in_child(check_host, "the host could not be checked")
+    run_in_child(check_host, "the host could not be checked")
 
 
 def refuse_abandoning_pods(config: Config) -> None:
@@ -346,7 +346,7 @@ def stop_servers(config: Config, say: Say) -> None:
         each.end(DOWN_SECONDS_MAX)
     ended = bool(supervisors)
     for name in reversed(ROLES):
-        known = role_of(config, name)
+        known = role_process(config, name)
         for each in [*([known] if known else []), *find_by_command_line(name, config.data_dir)]:
             each.end(STOP_SECONDS_MAX[name])
             ended = True

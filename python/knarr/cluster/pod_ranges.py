@@ -38,7 +38,7 @@ def list_ranges(config: Config) -> list[RangeUsage]:
     """The configured range, then the added ones. Raises Refusal."""
     with translate_api_errors("cannot list the pod ranges", MASTER_HINT):
         return count_usage(
-            _ranges(config, call(config, "GET", NAMESPACE_PATH)), config.node_prefix, list(_nodes(config))
+            _pod_ranges(config, call(config, "GET", NAMESPACE_PATH)), config.node_prefix, list(_list_nodes(config))
         )
 
 
@@ -50,7 +50,7 @@ def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore
         raise Refusal(str(error), "use an unused private range, such as 10.245.0.0/16") from None
     with translate_api_errors(f"cannot add {network}", MASTER_HINT):
         system = call(config, "GET", NAMESPACE_PATH)
-        _check_ranges(config, network, _ranges(config, system))
+        _check_ranges(config, network, _pod_ranges(config, system))
         _check_nodes(config, network, restore)
         _check_routes(config, network, warn)
         annotations = system["metadata"].setdefault("annotations", {})
@@ -71,13 +71,13 @@ def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Net
 
 
 def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
-    for node in _nodes(config):
+    for node in _list_nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
         # Earlier releases reserved a Node's subnet only within a known range, so others could be assigned twice.
-        for own in (own for own in _ranges_of(node) if own.overlaps(network)):
+        for own in (own for own in _node_ranges(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):
                 hint = (
@@ -86,7 +86,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
                     else OTHER_RANGE_HINT
                 )
                 raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", hint)
-        if _ranges_of(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
+        if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
 
 
@@ -101,7 +101,7 @@ def _check_routes(config: Config, network: IPv4Network, warn: Callable[[str], No
 
 
 def count_usage(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[RangeUsage]:
-    given = [own for node in nodes for own in _ranges_of(node)]
+    given = [own for node in nodes for own in _node_ranges(node)]
     usable = [network for network in ranges if network.prefixlen <= node_prefix]
     return [
         RangeUsage(each, sum(own.subnet_of(each) for own in given), 1 << node_prefix - each.prefixlen)
@@ -109,39 +109,39 @@ def count_usage(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence
     ]
 
 
-def shortage(config: Config) -> dict[str, int] | None:
+def range_shortage(config: Config) -> dict[str, int] | None:
     """The numbers of taken and of all node ranges if they are running out; None otherwise, or if that is unknown."""
     try:
-        ranges = _ranges(config, call(config, "GET", NAMESPACE_PATH, seconds=SECONDS_MAX))
+        ranges = _pod_ranges(config, call(config, "GET", NAMESPACE_PATH, seconds=SECONDS_MAX))
         capacity = sum(each.capacity for each in count_usage(ranges, config.node_prefix, []))
         page = call(config, "GET", "/api/v1/nodes?limit=1", seconds=SECONDS_MAX)
         # Not every Node has a range, but counting them is far cheaper than listing them.
         if len(page["items"]) + page["metadata"].get("remainingItemCount", 0) < capacity * WARNING_SHARE:
             return None
-        taken = sum(each.nodes for each in count_usage(ranges, config.node_prefix, list(_nodes(config))))
+        taken = sum(each.nodes for each in count_usage(ranges, config.node_prefix, list(_list_nodes(config))))
     except (ApiError, Refusal):
         return None
     return {"taken": taken, "capacity": capacity} if taken >= capacity * WARNING_SHARE else None
 
 
-def _ranges(config: Config, system: Object) -> list[IPv4Network]:
+def _pod_ranges(config: Config, system: Object) -> list[IPv4Network]:
     return [IPv4Network(config.cluster_cidr), *added_ranges(system)]
 
 
 def _service_ranges(config: Config) -> list[IPv4Network]:
     added = [text for each in call(config, "GET", SERVICE_CIDRS)["items"] for text in each["spec"]["cidrs"]]
-    return _ipv4([config.service_cidr, *added])
+    return _parse_ipv4_networks([config.service_cidr, *added])
 
 
-def _ranges_of(node: Object) -> list[IPv4Network]:
-    return _ipv4((node.get("spec") or {}).get("podCIDRs") or [])
+def _node_ranges(node: Object) -> list[IPv4Network]:
+    return _parse_ipv4_networks((node.get("spec") or {}).get("podCIDRs") or [])
 
 
-def _ipv4(texts: Sequence[str]) -> list[IPv4Network]:
+def _parse_ipv4_networks(texts: Sequence[str]) -> list[IPv4Network]:
     return [each for each in parse_each(parse_network, texts, ignore) if isinstance(each, IPv4Network)]
 
 
-def _nodes(config: Config) -> Iterator[Object]:
+def _list_nodes(config: Config) -> Iterator[Object]:
     """List the Nodes, with only their names, annotations, specs and addresses."""
     token = ""
     while True:

@@ -99,7 +99,7 @@ def read_published(config: Config) -> PublishedState:
     return PublishedState(secret, state)
 
 
-def _write(config: Config, found: PublishedState, data: dict[str, str]) -> None:
+def _write_secret(config: Config, found: PublishedState, data: dict[str, str]) -> None:
     """Raises Conflict or AlreadyExists if the Secret has changed since it was read."""
     if found.secret is None:
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": data}
@@ -165,7 +165,7 @@ def find_laggards(config: Config, state: Rotation, skipped: Sequence[str] = ()) 
     return hosts or list(filter(counts, _objects_behind(config, state)))
 
 
-def _summary(laggards: Sequence[Laggard]) -> str:
+def _summarize_laggards(laggards: Sequence[Laggard]) -> str:
     more = f"; and {len(laggards) - SHOWN_MAX} more" if len(laggards) > SHOWN_MAX else ""
     return "; ".join(map(str, laggards[:SHOWN_MAX])) + more
 
@@ -249,7 +249,7 @@ class RotationDriver:
                 result[0] = found.state  # another command was faster, or our response was lost
                 return ""
             try:
-                _write(self.config, found, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
+                _write_secret(self.config, found, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
             except (AlreadyExists, Conflict):
                 return "somebody else is writing it"
             return ""
@@ -263,12 +263,12 @@ class RotationDriver:
         def pending() -> str:
             found = read_published(self.config)
             if found.is_lost:
-                _write(self.config, found, {FIELD: rotation_state.local_document(self.config.paths.pki)})
+                _write_secret(self.config, found, {FIELD: rotation_state.local_document(self.config.paths.pki)})
             if found.state is not None and found.state.serial > state.serial:
                 return ""  # Another command has already finished this stage.
             laggards = find_laggards(self.config, state, self.skipped)
             deadline.progress(len(laggards))
-            return _summary(laggards)
+            return _summarize_laggards(laggards)
 
         self._wait(f"the stage {state.stage}", pending, f"{LAGGARD_HINT}; then run the command again", deadline)
         if not quiet:
@@ -284,7 +284,7 @@ class RotationDriver:
             if serial == str(state.serial) and known.isdecimal():
                 since[0] = min(int(known), since[0])
             else:
-                _write(self.config, found, {FOLLOWED_KEY: f"{state.serial}:{since[0]}"})
+                _write_secret(self.config, found, {FOLLOWED_KEY: f"{state.serial}:{since[0]}"})
             return ""
 
         self._wait(f"the Secret {NAMESPACE}/{SECRET}", pending, "see `knarr status`", Deadline(self.seconds))

@@ -17,11 +17,11 @@ from typing import Any
 
 from knarr.cluster import address
 from knarr.cluster.api import masters
-from knarr.cluster.config import DEFAULTS, Config, is_given, load, resolve_data_dir, saved_settings, settle
+from knarr.cluster.config import DEFAULTS, Config, is_given, load, resolve_config, resolve_data_dir, saved_settings
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, config_file, declarations, log_config, security
 from knarr.cluster.settings.config_file import ConfigFile
-from knarr.cluster.settings.setting import describe, flag_of
+from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.waiting import Say
 
@@ -85,7 +85,7 @@ def host_file(directory: str) -> ConfigFile:
 def configure(request: RequestedSettings, say: Say) -> Config:
     """The settings to start with. Raises Refusal."""
     with request.locating_errors():
-        config = security.with_files_read(settle(request.data_dir, request.values), say)
+        config = security.with_files_read(resolve_config(request.data_dir, request.values), say)
         if not saved_settings(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
@@ -106,7 +106,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     for name in declarations.sticky_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
-            key, value = config_file.documented_key(flag_of(name)[2:]), describe(getattr(config, name))
+            key, value = config_file.documented_key(flag_of(name)[2:]), describe_value(getattr(config, name))
             say(f"warning: {key} is no longer in the file, but stays {value}")
     for name in declarations.SHARED:
         if getattr(config, name) != getattr(before, name):
@@ -118,13 +118,13 @@ def configure(request: RequestedSettings, say: Say) -> Config:
     return with_current_address(config, say)
 
 
-def preview(request: RequestedSettings, say: Say) -> Config:
+def preview_config(request: RequestedSettings, say: Say) -> Config:
     """Like `configure`, but also for a host that is about to join."""
     if "server" not in request.values or saved_settings(request.data_dir):
         return configure(request, say)
     role = "master" if request.values.get("master") else "node"
     with request.locating_errors():
-        return security.with_files_read(settle(request.data_dir, {**request.values, "role": role}), say)
+        return security.with_files_read(resolve_config(request.data_dir, {**request.values, "role": role}), say)
 
 
 def with_current_address(config: Config, say: Say) -> Config:

@@ -22,7 +22,7 @@ from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
 from knarr.cluster.settings.validation import validate
-from knarr.cluster.supervision.processes import role_of, supervisor_of
+from knarr.cluster.supervision.processes import role_process, supervisor_of
 from knarr.cluster.waiting import Say
 
 
@@ -37,15 +37,15 @@ def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
     config = load(target if inward else source)
     if not config.master:
         raise Refusal(f"{config.data_dir} contains a node, which has no data", "run it on a master")
-    if supervisor_of(config) is not None or role_of(config, "server") is not None:
+    if supervisor_of(config) is not None or role_process(config, "server") is not None:
         raise Refusal(f"the cluster in {config.data_dir} is running", "stop all masters first: `knarr down`")
     if inward:
-        from_etcd(config, source, given, say)
+        copy_from_etcd(config, source, given, say)
     else:
-        to_etcd(config, target, given, say)
+        copy_to_etcd(config, target, given, say)
 
 
-def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> None:
+def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> None:
     """Copy the embedded store of `config` into etcd, and use that from now on."""
     from knarr import _core
 
@@ -62,15 +62,15 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
         raise problem
     begun = time.monotonic()
     try:
-        store = _core.Store.open(config.paths.store, checkpoint=store_guard.checkpoint(config))
+        store = _core.Store.open(config.paths.store, checkpoint=store_guard.required_checkpoint(config))
         try:
-            records, revision, kept = store.copy(store_settings.connection(moved) | {"known": False})
+            records, revision, kept = store.copy(store_settings.etcd_connection_settings(moved) | {"known": False})
         finally:
             store.close()
     except OSError as cause:
         raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
     earlier = latest_group(config)
-    put_aside(config)
+    move_store_aside(config)
     # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
@@ -81,14 +81,14 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
     say(f"start the cluster with `knarr up`; the old data is in {old_store_path(config)}")
 
 
-def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
+def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
     """Copy the data of `config` from etcd into its data directory, and use that from now on."""
     from knarr import _core
 
     if not config.store:
         raise Refusal(f"the cluster in {config.data_dir} has an embedded store", "name the other one with --from")
     prefix = given.get("store_prefix") or config.store_prefix
-    if set(store_settings.members(config)).isdisjoint(source.removeprefix(store_settings.SCHEME).split(",")):
+    if set(store_settings.etcd_members(config)).isdisjoint(source.removeprefix(store_settings.SCHEME).split(",")):
         raise Refusal(f"the data of {config.data_dir} is in {config.store}", f"use --from {config.store}")
     if prefix != config.store_prefix:
         raise Refusal(f"the data of {config.data_dir} is under {config.store_prefix}", "leave out --store-prefix")
@@ -96,13 +96,13 @@ def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -
     saved = config.paths.run / "copied"
     saved.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        store = _core.Store.connect(store_settings.connection(config))
+        store = _core.Store.connect(store_settings.etcd_connection_settings(config))
         try:
             others = [each["name"] for each in store.members()[1] if each["name"] != config.node_name]
             if others:
                 raise Refusal(f"master {', '.join(others)} is running", "stop all masters first: `knarr down`")
             store.save(saved)
-            put_aside(config)
+            move_store_aside(config)
             new_id = _core.Store.restore(config.paths.store, saved, config.node_name, config.member_address)
             restored = _core.Store.open(config.paths.store)
             try:
@@ -134,7 +134,7 @@ def old_store_path(config: Config) -> Path:
     return config.paths.store.with_name("store.old")
 
 
-def put_aside(config: Config) -> None:
+def move_store_aside(config: Config) -> None:
     """Make room for another store. Raises Refusal, OSError."""
     if config.paths.external.exists():
         config.paths.external.unlink()

@@ -122,7 +122,7 @@ def check(config: Config) -> None:
         return
     moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
     found = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
-    if later := peers.latest_after(record, found):
+    if later := peers.find_successor_peer(record, found):
         record = dataclasses.replace(record, superseded_by=later.group)
         with suppress(OSError):  # on a full disk, the next start asks again
             group_record.write(config, record)
@@ -139,7 +139,7 @@ def duplicate_error(name: str, address: str) -> Refusal:
     return Refusal(error.message, error.hint)
 
 
-def checkpoint(config: Config) -> tuple[int, int, int] | None:
+def required_checkpoint(config: Config) -> tuple[int, int, int] | None:
     """What the embedded store must hold, in the form of `_core.Store.open`."""
     record = group_record.read(config)
     if record is None or not record.member or config.store:
@@ -156,7 +156,7 @@ def data_problem(config: Config) -> Refusal | None:
     if config.store or not has_data(config):
         return None
     try:
-        _core.Store.open(config.paths.store, checkpoint=checkpoint(config)).close()
+        _core.Store.open(config.paths.store, checkpoint=required_checkpoint(config)).close()
     except OSError as cause:
         if getattr(cause, "unusable", False):
             return Refusal(str(cause), repair_hint(config))

@@ -126,34 +126,37 @@ class Archive:
         if any(blob.get("size") != self.blobs[blob["digest"]].size for blob in image.blobs):
             raise self._damage_error(f"a part of {image.name} has the wrong size")
         for digest in {layer["digest"] for layer in image.layers}:
-            if self._digest(self.blobs[digest], "sha512" if digest.startswith("sha512:") else "sha256") != digest:
+            if (
+                self._compute_digest(self.blobs[digest], "sha512" if digest.startswith("sha512:") else "sha256")
+                != digest
+            ):
                 raise self._damage_error(f"{digest} has other contents")
 
     def with_new_manifest(self, image: ArchivedImage) -> ArchivedImage:
         """Return the image with a newly generated manifest for the same configuration and layers."""
         parts = (self.blobs[layer["digest"]] for layer in image.layers)
-        return self._image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
+        return self._resolve_image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
 
     def read_metadata(self) -> None:
         """Read everything but the layers. Raises ArchiveError."""
-        self._names = self._members()
+        self._names = self._index_tar_members()
         self.blobs = {
             ":".join(name.split("/")[1:]): part for name, part in self._names.items() if name.startswith("blobs/")
         }
-        index, saved = self._json("index.json"), self._json("manifest.json")
+        index, saved = self._read_json("index.json"), self._read_json("manifest.json")
         if index is None and saved is None:
             raise ArchiveError(f"{self._where} is not an image archive", SAVE_HINT)
         for entry in (index or {}).get("manifests", []):
-            if name := name_of(entry.get("annotations") or {}):
-                self.images.append(self._image(full_name(name), entry))
+            if name := annotated_image_name(entry.get("annotations") or {}):
+                self.images.append(self._resolve_image(full_name(name), entry))
         for entry in saved or [] if not self.images else []:
             target = self._convert_docker_image(entry) if entry.get("RepoTags") else {}
-            self.images += [self._image(full_name(name), target) for name in entry.get("RepoTags") or []]
+            self.images += [self._resolve_image(full_name(name), target) for name in entry.get("RepoTags") or []]
         if not self.images:
             hint = "save the image by name (`docker save NAME:TAG`), not by id"
             raise ArchiveError(f"{self._where} contains no image name", hint)
 
-    def _members(self) -> dict[str, BlobLocation]:
+    def _index_tar_members(self) -> dict[str, BlobLocation]:
         """Locate the tar's files by name. Links are resolved, because Docker stores shared layers as links."""
         found, links = dict[str, BlobLocation](), dict[str, str]()
         with tarfile.open(fileobj=self._file, mode="r:") as tar:
@@ -167,15 +170,15 @@ class Archive:
                     links[name] = posixpath.normpath(member.linkname)
         return found | {name: found[target] for name, target in links.items() if target in found}
 
-    def _json(self, name: str) -> Any:
+    def _read_json(self, name: str) -> Any:
         part = self._names.get(name)
         return json.loads(self.read(part)) if part is not None and part.size <= DOCUMENT_BYTES_MAX else None
 
-    def _image(self, name: str, target: Descriptor) -> ArchivedImage:
+    def _resolve_image(self, name: str, target: Descriptor) -> ArchivedImage:
         documents = self._select_platform(name, target)
         document = self.document(documents[-1])
         config = self.document(document["config"])
-        if (made_for := config.get("architecture", "")) not in processors():
+        if (made_for := config.get("architecture", "")) not in host_architectures():
             raise self._platform_error(name, made_for)
         layers = tuple(document["layers"])
         if len(layers) != len(config["rootfs"]["diff_ids"]):
@@ -190,7 +193,7 @@ class Archive:
         if target["mediaType"] not in INDEXES:
             return (bare_descriptor(target),)
         entries = self.document(target)["manifests"]
-        for processor in processors():
+        for processor in host_architectures():
             for entry in entries:
                 where = entry.get("platform") or {"architecture": processor}
                 if where["architecture"] == processor and entry["digest"] in self.blobs:
@@ -200,7 +203,7 @@ class Archive:
 
     def _convert_docker_image(self, saved: Mapping[str, Any]) -> Descriptor:
         """Generate a manifest for an image in the legacy `docker save` format, whose files are not named by digest."""
-        return self._new_manifest(self._part(saved["Config"]), map(self._part, saved["Layers"]))
+        return self._new_manifest(self._locate_file(saved["Config"]), map(self._locate_file, saved["Layers"]))
 
     def _new_manifest(self, config: BlobLocation, layers: Iterable[BlobLocation]) -> Descriptor:
         if config.size > DOCUMENT_BYTES_MAX:
@@ -210,34 +213,34 @@ class Archive:
         manifest = {
             "schemaVersion": 2,
             "mediaType": MANIFEST,
-            "config": self._add(CONFIG, digest_of(data), config),
-            "layers": [self._layer(part, diff_id) for part, diff_id in zip(layers, diff_ids, strict=True)],
+            "config": self._add_blob(CONFIG, digest_of(data), config),
+            "layers": [self._add_layer(part, diff_id) for part, diff_id in zip(layers, diff_ids, strict=True)],
         }
         data = json.dumps(manifest, separators=(",", ":")).encode()
-        return self._add(MANIFEST, digest_of(data), BlobLocation(len(data), data=data))
+        return self._add_blob(MANIFEST, digest_of(data), BlobLocation(len(data), data=data))
 
-    def _layer(self, part: BlobLocation, diff_id: str) -> Descriptor:
+    def _add_layer(self, part: BlobLocation, diff_id: str) -> Descriptor:
         """Register a layer blob. An uncompressed layer's digest is its `diff_id`, which containerd verifies."""
         start = next(self.pieces(part, len(ZSTD)), b"")
         if start.startswith(GZIP):
-            return self._add(f"{LAYER}.gzip", self._digest(part), part)
+            return self._add_blob(f"{LAYER}.gzip", self._compute_digest(part), part)
         if start == ZSTD:
-            return self._add(ZSTD_LAYER, self._digest(part), part)
-        return self._add(LAYER, diff_id, part)
+            return self._add_blob(ZSTD_LAYER, self._compute_digest(part), part)
+        return self._add_blob(LAYER, diff_id, part)
 
-    def _digest(self, part: BlobLocation, algorithm: str = "sha256") -> str:
+    def _compute_digest(self, part: BlobLocation, algorithm: str = "sha256") -> str:
         summed = hashlib.new(algorithm)
         for piece in self.pieces(part, 1 << 20):
             summed.update(piece)
         return f"{algorithm}:{summed.hexdigest()}"
 
-    def _part(self, name: str) -> BlobLocation:
+    def _locate_file(self, name: str) -> BlobLocation:
         part = self._names.get(posixpath.normpath(name))
         if part is None:
             raise self._damage_error(f"{name} is missing")
         return part
 
-    def _add(self, kind: str, digest: str, part: BlobLocation) -> Descriptor:
+    def _add_blob(self, kind: str, digest: str, part: BlobLocation) -> Descriptor:
         self.blobs[digest] = part
         return {"mediaType": kind, "digest": digest, "size": part.size}
 
@@ -245,7 +248,7 @@ class Archive:
         return ArchiveError(f"{self._where} is damaged: {why}", "create it again")
 
     def _platform_error(self, name: str, made_for: str) -> ArchiveError:
-        own = processors()[0]
+        own = host_architectures()[0]
         message = f"{name} is for {made_for or 'an unknown processor'}, and this machine is {own}"
         return ArchiveError(message, f"build or pull it with --platform linux/{own}")
 
@@ -296,7 +299,7 @@ def full_name(name: str) -> str:
     return name if ":" in name.rsplit("/", 1)[-1] else f"{name}:latest"
 
 
-def name_of(annotations: Mapping[str, str]) -> str:
+def annotated_image_name(annotations: Mapping[str, str]) -> str:
     """Return the image name in an index entry's annotations, or "" if they hold only a tag, as some tools write."""
     reference = annotations.get(REF_NAME_ANNOTATION, "")
     return annotations.get(NAME_ANNOTATION) or (reference if "/" in reference or ":" in reference else "")
@@ -311,6 +314,6 @@ def digest_of(data: bytes) -> str:
     return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
-def processors() -> tuple[str, ...]:
+def host_architectures() -> tuple[str, ...]:
     machine = platform.machine()
     return PROCESSORS.get(machine, (machine,))

@@ -26,7 +26,7 @@ from .api import (
     tasks_pb2,
     version_pb2,
 )
-from .errors import NotFound, translate
+from .errors import NotFound, from_grpc_error
 
 SOCKET = "/run/containerd/containerd.sock"
 LEASE_SECONDS = 3600
@@ -47,7 +47,7 @@ class Connection:
 
         def service(module: Any) -> Service:
             (descriptor,) = module.DESCRIPTOR.services_by_name.values()
-            return Service(self._channel, descriptor, translate, self._headers)
+            return Service(self._channel, descriptor, from_grpc_error, self._headers)
 
         self.namespaces = services.Namespaces(service(namespaces_pb2))
         self.images = services.Images(service(images_pb2))

@@ -114,7 +114,7 @@ class Container:
 
     async def start(self, stdin: bytes | None = None) -> Process:
         """Start the container's main process. Raises Error, for example if the program does not exist."""
-        client, pipes = self._client, self._open(stdin)
+        client, pipes = self._client, self._create_pipes(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
         paths = pipes.paths
         mounts = (await client.snapshots.mounts(snapshotter=client.snapshotter, key=self.name)).mounts
@@ -126,14 +126,14 @@ class Container:
             stderr=paths["stderr"],
         )
         pid = (await client.tasks.start(container_id=self.name)).pid
-        self._tasks.spawn(self._feed(pipes, ""), "stdin")
+        self._tasks.spawn(self._write_stdin(pipes, ""), "stdin")
         return Process(client, self.name, "", pid, stdout, stderr)
 
     async def exec(
         self, command: Sequence[str], stdin: bytes | None = None, env: Mapping[str, str] | None = None
     ) -> Process:
         """Run another command in the container, whose own process must be running."""
-        client, pipes = self._client, self._open(stdin)
+        client, pipes = self._client, self._create_pipes(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
         own = self._spec["process"]
         variables = [*own["env"], *(f"{name}={value}" for name, value in (env or {}).items())]
@@ -148,7 +148,7 @@ class Container:
             stderr=paths["stderr"],
         )
         pid = (await client.tasks.start(container_id=self.name, exec_id=exec_id)).pid
-        self._tasks.spawn(self._feed(pipes, exec_id), "stdin")
+        self._tasks.spawn(self._write_stdin(pipes, exec_id), "stdin")
         return Process(client, self.name, exec_id, pid, stdout, stderr)
 
     async def remove(self) -> None:
@@ -169,11 +169,11 @@ class Container:
             for pipes in self._pipes:
                 pipes.close()
 
-    def _open(self, stdin: bytes | None) -> Pipes:
+    def _create_pipes(self, stdin: bytes | None) -> Pipes:
         self._pipes.append(Pipes(stdin))
         return self._pipes[-1]
 
-    async def _feed(self, pipes: Pipes, exec_id: str) -> None:
+    async def _write_stdin(self, pipes: Pipes, exec_id: str) -> None:
         if "stdin" in pipes.paths:
             await pipes.feed()
             with suppress(Error):  # the process may have exited without reading all its input
@@ -191,8 +191,8 @@ async def create(
     change: Callable[[dict[str, Any]], None],
 ) -> Container:
     """See Client.container."""
-    started = spec.process(image.config, command, env, terminal=False)
-    document = spec.specification(started, f"/{client.namespace}/{name}", name, mounts, host_network)
+    started = spec.build_process(image.config, command, env, terminal=False)
+    document = spec.build_runtime_spec(started, f"/{client.namespace}/{name}", name, mounts, host_network)
     change(document)
     async with client.lease():
         await client.snapshots.prepare(snapshotter=client.snapshotter, key=name, parent=image.chain)

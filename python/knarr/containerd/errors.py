@@ -36,7 +36,7 @@ class ArchiveError(Error):
         self.hint = hint
 
 
-def translate(error: grpc.aio.AioRpcError) -> Error:
+def from_grpc_error(error: grpc.aio.AioRpcError) -> Error:
     """Convert a gRPC error to the matching exception of this package."""
     message, code = error.details() or "", code_name(error)
     if error.code() is grpc.StatusCode.NOT_FOUND:

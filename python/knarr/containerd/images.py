@@ -25,7 +25,7 @@ from google.protobuf import field_mask_pb2
 
 from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
-from .archive import INDEXES, Archive, ArchivedImage, Descriptor, digest_of, full_name, processors, read
+from .archive import INDEXES, Archive, ArchivedImage, Descriptor, digest_of, full_name, host_architectures, read
 from .connection import Connection
 from .errors import AlreadyExists, Error, NotFound
 
@@ -58,16 +58,16 @@ async def load(client: Connection, path: Path, progress: Callable[[int], None]) 
     archive = await asyncio.to_thread(read, path)
     with archive:
         async with client.lease():
-            sent = _Sender(client, archive, progress)
+            sent = _BlobUploader(client, archive, progress)
             for image in archive.images:
-                await _load(client, archive, image, sent)
+                await _load_image(client, archive, image, sent)
             # Name the images last, so that a failed load leaves only unreferenced blobs.
             for image in archive.images:
                 await _set_name(client, image.name, image.target)
     return [await get(client, image.name) for image in archive.images]
 
 
-async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent: _Sender) -> None:
+async def _load_image(client: Connection, archive: Archive, image: ArchivedImage, sent: _BlobUploader) -> None:
     """Send an image. A layer is unpacked while the next one is sent."""
     chain = chain_ids(image.diff_ids)
     try:
@@ -75,7 +75,7 @@ async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent
             below: asyncio.Task[None] | None = None
             for number, layer in enumerate(image.layers):
                 await sent.blob(layer, {})
-                below = tasks.create_task(_unpack(client, layer, image.diff_ids[number], chain, number, below))
+                below = tasks.create_task(_unpack_layer(client, layer, image.diff_ids[number], chain, number, below))
     except ExceptionGroup as group:  # report the first error, which cancelled the other tasks
         raise group.exceptions[0] from None
     await sent.blob(image.config, {f"{SNAPSHOT}.{client.snapshotter}": chain[-1]} if chain else {})
@@ -85,7 +85,7 @@ async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent
         await sent.blob(index, {f"{CONTENT}.m.0": child["digest"]})
 
 
-class _Sender:
+class _BlobUploader:
     """Uploads blobs to containerd's content store, skipping duplicates."""
 
     def __init__(self, client: Connection, archive: Archive, progress: Callable[[int], None]) -> None:
@@ -100,10 +100,10 @@ class _Sender:
         self._sent.add(digest)
         responses, reference = asyncio.Queue[bool](), f"load-{uuid.uuid4()}"
         try:
-            async for _ in self._client.content.write(self._requests(reference, descriptor, labels, responses)):
+            async for _ in self._client.content.write(self._write_requests(reference, descriptor, labels, responses)):
                 responses.put_nowait(True)
         except AlreadyExists:
-            await self._label(digest, labels)
+            await self._update_labels(digest, labels)
         except Error:
             with suppress(Error):  # the first error is the one to report
                 await self._client.content.abort(ref=reference)
@@ -111,7 +111,7 @@ class _Sender:
         finally:
             responses.put_nowait(False)  # end the request generator, which grpcio would leave waiting
 
-    async def _requests(
+    async def _write_requests(
         self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], responses: asyncio.Queue[bool]
     ) -> AsyncIterator[content_pb2.WriteContentRequest]:
         """Yield a blob's STAT, WRITE and COMMIT requests. `responses` gets True per response, and False at the end.
@@ -134,14 +134,14 @@ class _Sender:
         if await responses.get():
             yield content_pb2.WriteContentRequest(action=content_pb2.COMMIT, offset=offset, labels=labels, **common)
 
-    async def _label(self, digest: str, labels: Mapping[str, str]) -> None:
+    async def _update_labels(self, digest: str, labels: Mapping[str, str]) -> None:
         if labels:
             info = content_pb2.Info(digest=digest, labels=labels)
             mask = field_mask_pb2.FieldMask(paths=[f"labels.{name}" for name in labels])
             await self._client.content.update(info=info, update_mask=mask)
 
 
-async def _unpack(
+async def _unpack_layer(
     client: Connection,
     layer: Descriptor,
     diff_id: str,
@@ -161,7 +161,7 @@ async def _unpack(
     parent = chain[number - 1] if number else ""
     mounts = (await client.snapshots.prepare(snapshotter=where, key=key, parent=parent)).mounts
     try:
-        applied = (await client.diff.apply(diff=_descriptor(layer), mounts=mounts)).applied
+        applied = (await client.diff.apply(diff=_to_proto_descriptor(layer), mounts=mounts)).applied
         if applied.digest != diff_id:
             raise Error(f"layer {layer['digest']} is not the one that the image's configuration names")
         with suppress(AlreadyExists):
@@ -180,33 +180,33 @@ async def tag(client: Connection, name: str, new_name: str) -> None:
 
 
 async def _set_name(client: Connection, name: str, target: Descriptor) -> None:
-    image = images_pb2.Image(name=name, target=_descriptor(target))
+    image = images_pb2.Image(name=name, target=_to_proto_descriptor(target))
     try:
         await client.images.create(image=image)
     except AlreadyExists:
         await client.images.update(image=image, update_mask=field_mask_pb2.FieldMask(paths=["target"]))
 
 
-def _descriptor(of: Mapping[str, Any]) -> descriptor_pb2.Descriptor:
+def _to_proto_descriptor(of: Mapping[str, Any]) -> descriptor_pb2.Descriptor:
     return descriptor_pb2.Descriptor(media_type=of["mediaType"], digest=of["digest"], size=of["size"])
 
 
-async def content(client: Connection, digest: str) -> bytes:
+async def read_blob(client: Connection, digest: str) -> bytes:
     """Read a whole blob from containerd. Raises NotFound."""
     return b"".join([answer.data async for answer in client.content.read(digest=digest)])
 
 
-async def _manifest(client: Connection, target: descriptor_pb2.Descriptor) -> tuple[list[Descriptor], Any]:
+async def _resolve_manifest(client: Connection, target: descriptor_pb2.Descriptor) -> tuple[list[Descriptor], Any]:
     """Return the descriptors from the target down to this machine's manifest, and that manifest."""
     here = {"mediaType": target.media_type, "digest": target.digest, "size": target.size}
-    document = json.loads(await content(client, target.digest))
+    document = json.loads(await read_blob(client, target.digest))
     if target.media_type not in INDEXES:
         return [here], document
-    for processor in processors():
+    for processor in host_architectures():
         for entry in document["manifests"]:
             if (entry.get("platform") or {}).get("architecture", processor) == processor:
                 with suppress(NotFound):
-                    above, manifest = await _manifest(client, _descriptor(entry))
+                    above, manifest = await _resolve_manifest(client, _to_proto_descriptor(entry))
                     return [here, *above], manifest
     raise NotFound(f"{target.digest} has no image for this machine")
 
@@ -215,8 +215,8 @@ async def get(client: Connection, name: str) -> Image:
     """See Client.image."""
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target
-    _, manifest = await _manifest(client, target)
-    config = json.loads(await content(client, manifest["config"]["digest"]))
+    _, manifest = await _resolve_manifest(client, target)
+    config = json.loads(await read_blob(client, manifest["config"]["digest"]))
     chain = chain_ids(config["rootfs"]["diff_ids"])
     return Image(
         name, target.digest, manifest["config"]["digest"], chain[-1] if chain else "", config.get("config") or {}
@@ -227,7 +227,7 @@ async def export(client: Connection, name: str) -> AsyncIterator[bytes]:
     """See Client.export."""
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target
-    documents, manifest = await _manifest(client, target)
+    documents, manifest = await _resolve_manifest(client, target)
     image = ArchivedImage(name, tuple(documents), manifest["config"], tuple(manifest["layers"]))
     yield layout.index_files([image])
     for digest, size in {blob["digest"]: blob["size"] for blob in image.blobs}.items():

@@ -38,21 +38,21 @@ def index_files(images: Sequence[ArchivedImage]) -> bytes:
     ]
     saved = [
         {
-            "Config": _path(image.config["digest"]),
+            "Config": _blob_path(image.config["digest"]),
             "RepoTags": [] if "@" in image.name else [image.name],
-            "Layers": [_path(layer["digest"]) for layer in image.layers],
+            "Layers": [_blob_path(layer["digest"]) for layer in image.layers],
         }
         for image in images
     ]
     return (
-        _file("oci-layout", {"imageLayoutVersion": "1.0.0"})
-        + _file("index.json", {"schemaVersion": 2, "mediaType": INDEXES[0], "manifests": manifests})
-        + _file("manifest.json", saved)
+        _json_tar_entry("oci-layout", {"imageLayoutVersion": "1.0.0"})
+        + _json_tar_entry("index.json", {"schemaVersion": 2, "mediaType": INDEXES[0], "manifests": manifests})
+        + _json_tar_entry("manifest.json", saved)
     )
 
 
 def blob_header(digest: str, size: int) -> bytes:
-    return _header(_path(digest), size)
+    return _tar_header(_blob_path(digest), size)
 
 
 def padding(size: int) -> bytes:
@@ -60,16 +60,16 @@ def padding(size: int) -> bytes:
     return bytes(-size % tarfile.BLOCKSIZE)
 
 
-def _file(name: str, document: object) -> bytes:
+def _json_tar_entry(name: str, document: object) -> bytes:
     data = json.dumps(document).encode()
-    return _header(name, len(data)) + data + padding(len(data))
+    return _tar_header(name, len(data)) + data + padding(len(data))
 
 
-def _path(digest: str) -> str:
+def _blob_path(digest: str) -> str:
     return f"blobs/{digest.replace(':', '/')}"
 
 
-def _header(name: str, size: int) -> bytes:
+def _tar_header(name: str, size: int) -> bytes:
     entry = tarfile.TarInfo(name)
     entry.size, entry.mode = size, 0o644
     return entry.tobuf(tarfile.GNU_FORMAT)

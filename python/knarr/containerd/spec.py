@@ -35,7 +35,7 @@ MASKED = ("acpi", "kcore", "keys", "latency_stats", "timer_list", "timer_stats",
 READONLY = ("bus", "fs", "irq", "sys", "sysrq-trigger")
 
 
-def process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str, str], terminal: bool) -> Any:
+def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str, str], terminal: bool) -> Any:
     """Build the `process` section from an image's configuration. `command` overrides the image's command. Raises
     ValueError if the user is not numeric, because only the container's /etc/passwd could resolve the name."""
     arguments = list(command) or [*(config.get("Entrypoint") or ()), *(config.get("Cmd") or ())]
@@ -57,7 +57,7 @@ def process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str,
     }
 
 
-def specification(started: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
+def build_runtime_spec(started: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
     """Build the runtime specification. `started` is its `process` section; `binds` maps container to host paths."""
     namespaces = ["pid", "ipc", "uts", "mount", *(() if host_network else ("network",))]
     if host_network:
@@ -68,13 +68,15 @@ def specification(started: Any, cgroup: str, hostname: str, binds: Mapping[str, 
         "root": {"path": "rootfs"},
         "hostname": hostname,
         "mounts": [
-            _mount("/proc", "proc", "nosuid", "noexec", "nodev"),
-            _mount("/dev", "tmpfs", "nosuid", "strictatime", "mode=755", "size=65536k"),
-            _mount("/dev/pts", "devpts", "nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"),
-            _mount("/dev/shm", "tmpfs", "nosuid", "noexec", "nodev", "mode=1777", "size=65536k"),
-            _mount("/dev/mqueue", "mqueue", "nosuid", "noexec", "nodev"),
-            _mount("/sys", "sysfs", "nosuid", "noexec", "nodev", "ro"),
-            _mount("/run", "tmpfs", "nosuid", "strictatime", "mode=755", "size=65536k"),
+            _mount_entry("/proc", "proc", "nosuid", "noexec", "nodev"),
+            _mount_entry("/dev", "tmpfs", "nosuid", "strictatime", "mode=755", "size=65536k"),
+            _mount_entry(
+                "/dev/pts", "devpts", "nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"
+            ),
+            _mount_entry("/dev/shm", "tmpfs", "nosuid", "noexec", "nodev", "mode=1777", "size=65536k"),
+            _mount_entry("/dev/mqueue", "mqueue", "nosuid", "noexec", "nodev"),
+            _mount_entry("/sys", "sysfs", "nosuid", "noexec", "nodev", "ro"),
+            _mount_entry("/run", "tmpfs", "nosuid", "strictatime", "mode=755", "size=65536k"),
             *(
                 {"destination": inside, "type": "bind", "source": outside, "options": ["rbind", "rw"]}
                 for inside, outside in binds.items()
@@ -90,6 +92,6 @@ def specification(started: Any, cgroup: str, hostname: str, binds: Mapping[str, 
     }
 
 
-def _mount(where: str, kind: str, *options: str) -> Any:
+def _mount_entry(where: str, kind: str, *options: str) -> Any:
     source = kind if kind in ("proc", "sysfs", "devpts", "mqueue") else "tmpfs"
     return {"destination": where, "type": kind, "source": source, "options": list(options)}

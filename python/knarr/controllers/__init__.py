@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from knarr._released import earlier_form
+from knarr._released import accepts_legacy_signature
 
 if TYPE_CHECKING:
     from knarr.controllers.runtime.declare import Controller
@@ -63,7 +63,7 @@ def _load_names(names: Iterable[str] | None = None) -> list[Controller]:
     return load(names)
 
 
-@earlier_form(_load_names)
+@accepts_legacy_signature(_load_names)
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """The declarations of these controllers (None: all). Controllers that are not knarr's own are given as
     declarations. Raises ValueError for an unknown name."""

@@ -30,14 +30,14 @@ def in_same_namespace(owner: Row, rows: Iterable[R]) -> list[R]:
     return [row for row in rows if row.namespace == owner.namespace]
 
 
-def controlled(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
+def controlled_rows(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
     """Like `in_same_namespace`, for kinds with free-form JSON. Other namespaces are not even decoded, which could
     fail. The controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
 
-def adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
+def confirm_adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
     """Return the orphans once the server confirms that the owner exists and is not being deleted.
 
     The view may be stale, and the garbage collector would delete what a deleted owner adopts. Raises Outdated if the

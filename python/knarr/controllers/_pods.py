@@ -14,12 +14,12 @@ PLAN_BYTES_MAX: Final = 8 << 20
 """Limits the JSON size of the objects that one plan creates, because all are built before any is sent."""
 
 
-def burst(template: object, extra_bytes: int = 0) -> int:
+def pods_per_plan_max(template: object, extra_bytes: int = 0) -> int:
     """How many pods of a template one plan may create. extra_bytes: what is created with each."""
     return max(1, PLAN_BYTES_MAX // (len(json_dumps(template)) + extra_bytes))
 
 
-def pod_of(template: dict[str, Any] | None, owner: Object) -> Object:
+def pod_from_template(template: dict[str, Any] | None, owner: Object) -> Object:
     """A pod from the template, with a name that begins with that of its owner. owner: the reference to its
     controller."""
     template = template or {}
@@ -31,7 +31,7 @@ def pod_of(template: dict[str, Any] | None, owner: Object) -> Object:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.get("spec") or {}}
 
 
-def available_in(ready: str | None, since: str | None, min_ready: int, now: datetime) -> float | None:
+def seconds_until_available(ready: str | None, since: str | None, min_ready: int, now: datetime) -> float | None:
     """Seconds until a pod counts as available: 0 now, None not ready. ready, since: its condition Ready; min_ready: how
     many seconds it must be ready."""
     if ready != "True":

@@ -17,8 +17,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
-from knarr.controllers._ownership import adoptable, in_same_namespace
-from knarr.controllers._pods import available_in, burst, pod_of
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import pod_from_template, pods_per_plan_max, seconds_until_available
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
@@ -146,7 +146,7 @@ class Replicas:
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
             return Plan(claims)  # the counts depend on these writes, which wake the key again
-        work = _Work(self.resource, views, plan, found, selector, now)
+        work = _ReconcileState(self.resource, views, plan, found, selector, now)
         active = [
             alike for alike in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(alike)
         ]
@@ -159,7 +159,9 @@ class Replicas:
         """Writes that release and adopt active pods."""
         pods = views[Pod]
         strays = in_same_namespace(found, filter(_is_active, pods.strays(found.uid, selector)))
-        orphans = adoptable(views, self.resource, found, filter(_is_active, pods.orphans(selector, found.namespace)))
+        orphans = confirm_adoptable(
+            views, self.resource, found, filter(_is_active, pods.orphans(selector, found.namespace))
+        )
         owner = controller_reference(self.resource, found.name, found.uid)
         return [
             *(release(PODS, pod.namespace, pod.name, pod.uid, found.uid) for pod in strays),
@@ -174,7 +176,7 @@ class Replicas:
 
 
 @dataclass(frozen=True, slots=True)
-class _Work:
+class _ReconcileState:
     """The state of one reconcile."""
 
     resource: Resource
@@ -189,7 +191,7 @@ def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
     return pod.deleted is None and pod.phase not in ("Succeeded", "Failed")
 
 
-def _scale_pods(work: _Work, active: int) -> None:
+def _scale_pods(work: _ReconcileState, active: int) -> None:
     """Writes that create or delete pods until the number is right. If one fails, the status says so."""
     plan, found = work.plan, work.found
     wanted = 1 if found.replicas is None else found.replicas
@@ -198,15 +200,15 @@ def _scale_pods(work: _Work, active: int) -> None:
     if missing > 0:
         made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
         failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
-        body = pod_of(found.template, controller_reference(work.resource, found.name, found.uid))
-        for group in slow_start(min(missing, _BURST, burst(body))):
+        body = pod_from_template(found.template, controller_reference(work.resource, found.name, found.uid))
+        for group in slow_start(min(missing, _BURST, pods_per_plan_max(body))):
             plan.writes.append(
                 Write("create", PODS, found.namespace, body=body, group=group, on_success=made, on_failure=failed)
             )
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
         owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
-        ranked = rank(
+        ranked = sort_for_deletion(
             in_same_namespace(found, owned), _related_pods_per_node(work.views, found), work.now, found.min_ready or 0
         )
         for pod in ranked[: min(-missing, _BURST)]:
@@ -244,7 +246,9 @@ def _related_pods_per_node(views: Views, found: Owner) -> Counter[str]:
     return count
 
 
-def rank(pods: list[Pod], related: Counter[str], now: datetime | None = None, min_ready: int = 0) -> list[Pod]:
+def sort_for_deletion(
+    pods: list[Pod], related: Counter[str], now: datetime | None = None, min_ready: int = 0
+) -> list[Pod]:
     """The least valuable pods first. Without `now`, ages are compared exactly and every ready pod is available. Source:
     `controller_utils.go`, ActivePodsWithRanks.Less."""
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
@@ -255,20 +259,20 @@ def rank(pods: list[Pod], related: Counter[str], now: datetime | None = None, mi
             bool(pod.node),
             phases.get(pod.phase or "Pending", 0),
             ready,
-            _cost(pod.cost),
-            now is None or available_in(pod.ready, pod.ready_since, min_ready, now) == 0,
+            _parse_deletion_cost(pod.cost),
+            now is None or seconds_until_available(pod.ready, pod.ready_since, min_ready, now) == 0,
             -related[pod.node or ""],
-            _age(pod.ready_since, now) if ready else 0,
+            _age_sort_key(pod.ready_since, now) if ready else 0,
             -(pod.restarts or 0),
             -(pod.init_restarts or 0),
-            _age(pod.created, now),
+            _age_sort_key(pod.created, now),
             pod.uid,
         )
 
     return sorted(pods, key=order)
 
 
-def _age(time: str | None, now: datetime | None) -> float:
+def _age_sort_key(time: str | None, now: datetime | None) -> float:
     """A sort key for age, lowest if unknown. Ages with the same power of two of nanoseconds are equal, so that
     scaling down does not always take the pods that were replaced last, which often share a zone."""
     parsed = time_or_none(time)
@@ -279,27 +283,29 @@ def _age(time: str | None, now: datetime | None) -> float:
     return max(0, int((now - parsed).total_seconds() * 1e9)).bit_length()
 
 
-def _cost(text: str | None) -> int:
+def _parse_deletion_cost(text: str | None) -> int:
     try:
         return int(text) if text else 0
     except ValueError:
         return 0
 
 
-def _count_available(work: _Work, ready: int) -> int:
+def _count_available(work: _ReconcileState, ready: int) -> int:
     """The number of available pods. The plan requeues when the next one becomes available."""
     min_ready = work.found.min_ready or 0
     if not min_ready:
         return ready
     groups = filter(_is_active, work.views.counts(ReadyGroup).of(work.found.uid, work.selector, work.found.namespace))
-    waits = [(available_in(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups]
+    waits = [
+        (seconds_until_available(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups
+    ]
     later = [wait for wait, _ in waits if wait]
     if later:
         work.plan.requeue_after = min(later) + 0.01
     return sum(number for wait, number in waits if wait == 0.0)
 
 
-def _write_status(work: _Work, active: list[PodGroup]) -> None:
+def _write_status(work: _ReconcileState, active: list[PodGroup]) -> None:
     resource, plan, found, now = work.resource, work.plan, work.found, work.now
     template = (((found.template or {}).get("metadata") or {}).get("labels") or {}).items()
     ready = sum(alike.number for alike in active if alike.ready == "True")

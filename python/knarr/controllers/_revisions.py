@@ -16,9 +16,9 @@ from typing import Annotated, Any, Final, NamedTuple, Protocol
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS
 from knarr.codec import json_dumps
-from knarr.controllers._ownership import adoptable, controlled
+from knarr.controllers._ownership import confirm_adoptable, controlled_rows
 from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
-from knarr.controllers.runtime.objects import adopt, controller_reference, safe_name
+from knarr.controllers.runtime.objects import adopt, controller_reference, safe_encode_hash
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
 
@@ -85,7 +85,7 @@ def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]
     return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True), Watch(CONTROLLER_REVISIONS, Identity)
 
 
-def data_of(template: dict[str, Any] | None) -> Object:
+def revision_data(template: dict[str, Any] | None) -> Object:
     """What a revision holds of this template, in the order in which kube-controller-manager writes it: clients find the
     revision of a template by comparing the text."""
     held: Object = json.loads(
@@ -105,7 +105,7 @@ def data_hashes(data: Object, collisions: int) -> Iterator[str]:
     """The same hashes as in kube-controller-manager for a StatefulSet, for this number of collisions and all higher
     ones: FNV-1 of the data's text and the number."""
     common = _fnv1(0x811C9DC5, json_dumps(data))
-    return (safe_name(_fnv1(common, str(number).encode())) for number in count(collisions))
+    return (safe_encode_hash(_fnv1(common, str(number).encode())) for number in count(collisions))
 
 
 def _fnv1(value: int, text: bytes) -> int:
@@ -114,24 +114,24 @@ def _fnv1(value: int, text: bytes) -> int:
     return value
 
 
-def history(views: Views, plan: Plan, resource: Resource, found: RevisionOwner) -> list[Revision]:
+def claim_revisions(views: Views, plan: Plan, resource: Resource, found: RevisionOwner) -> list[Revision]:
     """The revisions of a set, oldest template first. Those without a controller are adopted."""
     lens = views[Revision]
-    revisions = controlled(views, Revision, found.namespace, found.uid)
-    for orphan in adoptable(views, resource, found, lens.orphans(found.selector, found.namespace)):
+    revisions = controlled_rows(views, Revision, found.namespace, found.uid)
+    for orphan in confirm_adoptable(views, resource, found, lens.orphans(found.selector, found.namespace)):
         owner = controller_reference(resource, found.name, found.uid)
         plan.writes.append(adopt(CONTROLLER_REVISIONS, orphan.namespace, orphan.name, orphan.uid, owner))
         revisions.append(orphan)
     return sorted(revisions, key=lambda row: (row.number or 0, row.created or "", row.name))
 
 
-def newest(
+def ensure_latest_revision(
     views: Views, plan: Plan, resource: Resource, found: RevisionOwner, revisions: list[Revision], label: str
 ) -> LatestRevision:
     """The revision of the current template. It is created if there is none. If the set returned to an old template, its
     revision gets the highest number. label: the label with a revision's hash."""
     template = (found.spec or {}).get("template") or {}
-    data = data_of(template)
+    data = revision_data(template)
     collisions = int((found.status or {}).get("collisionCount") or 0)
     number = max((row.number or 0 for row in revisions), default=0) + 1
     equal = [row for row in revisions if row.data == data]

@@ -45,7 +45,7 @@ def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
     return {zone: millicores / cpus.total() for zone, millicores in sorted(cpus.items())}
 
 
-def assign(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
+def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
     """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises NoHints."""
     if len(shares) < 2:
         raise NoHints("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")

@@ -94,7 +94,7 @@ class Driver(NamedTuple):
 
 
 @dataclass
-class Demand:
+class DesiredAttachment:
     """A volume that pods need on one node."""
 
     volume: Volume
@@ -116,17 +116,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if namespace:
         claim = views[Claim].get(namespace, name)
         if claim is not None and _attachable_volume(views, plan, claim) is not None:
-            pods = [pod for pod in views[Pod].in_namespace(namespace) if claim in _claims(views, pod)]
-            _attach(views, plan, key, _demands(views, plan, pods))
+            pods = [pod for pod in views[Pod].in_namespace(namespace) if claim in _pod_claims(views, pod)]
+            _attach(views, plan, key, _desired_attachments(views, plan, pods))
         return plan
     pods = views[Pod].with_field("spec.nodeName", name) if len(views[Claim]) else []
-    demands = _demands(views, plan, pods)
+    demands = _desired_attachments(views, plan, pods)
     _attach(views, plan, key, demands)
     _update_node(views, plan, name, {demand.unique_name: demand for demand in demands}, now)
     return plan
 
 
-def _claims(views: Views, pod: Pod) -> Iterator[Claim]:
+def _pod_claims(views: Views, pod: Pod) -> Iterator[Claim]:
     for volume in pod.volumes or ():
         if "persistentVolumeClaim" in volume:
             if claim := views[Claim].get(pod.namespace, volume["persistentVolumeClaim"]["claimName"]):
@@ -151,22 +151,26 @@ def _attachable_volume(views: Views, plan: Plan, claim: Claim) -> Volume | None:
     return None if driver is not None and driver.attach_required is False else volume
 
 
-def _demands(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[Demand]:
-    found: dict[tuple[str, str], Demand] = {}
+def _desired_attachments(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[DesiredAttachment]:
+    found: dict[tuple[str, str], DesiredAttachment] = {}
     for pod in pods:
         if not pod.node or pod.phase in ("Succeeded", "Failed"):
             continue
-        for claim in _claims(views, pod):
+        for claim in _pod_claims(views, pod):
             if (volume := _attachable_volume(views, plan, claim)) is not None and views[Node].get(
                 "", pod.node
             ) is not None:
-                demand = Demand(volume, pod.node)
+                demand = DesiredAttachment(volume, pod.node)
                 found.setdefault((demand.unique_name, pod.node), demand).pods.append(pod)
     return list(found.values())
 
 
-def _attach(views: Views, plan: Plan, key: str, demands: list[Demand]) -> None:
-    missing = [demand for demand in demands if views[Attachment].get("", _name(demand.volume, demand.node)) is None]
+def _attach(views: Views, plan: Plan, key: str, demands: list[DesiredAttachment]) -> None:
+    missing = [
+        demand
+        for demand in demands
+        if views[Attachment].get("", _attachment_name_for(demand.volume, demand.node)) is None
+    ]
     blocked = set()
     taken = set()
     for demand in missing:
@@ -182,10 +186,10 @@ def _attach(views: Views, plan: Plan, key: str, demands: list[Demand]) -> None:
         else:
             taken.add(demand.unique_name)
             plan.writes.append(Write("create", VOLUME_ATTACHMENTS, body=_new_attachment(demand), exists_ok=True))
-    _remember(views, f"blocked {key}", blocked)
+    _set_or_clear_memory(views, f"blocked {key}", blocked)
 
 
-def _is_attached_elsewhere(views: Views, demand: Demand) -> bool:
+def _is_attached_elsewhere(views: Views, demand: DesiredAttachment) -> bool:
     """Whether the volume is attached to another node. The view may lack a new attachment, so the server is asked too.
     There is only one worker, so no attachment is created between this request and the write."""
     known = (
@@ -194,27 +198,29 @@ def _is_attached_elsewhere(views: Views, demand: Demand) -> bool:
     )
     if any(attachment.node != demand.node for attachment in known):
         return True
-    (found,) = views.ask(Question(f"{VOLUME_ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_label(demand)}"))
+    (found,) = views.ask(
+        Question(f"{VOLUME_ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_volume_label(demand)}")
+    )
     if isinstance(found, ApiError):
         raise found
     return any(attachment["spec"]["nodeName"] != demand.node for attachment in found["items"])
 
 
-def _name(volume: Volume, node: str) -> str:
+def _attachment_name_for(volume: Volume, node: str) -> str:
     return attachment_name(volume.get("csi")["driver"], volume.get("csi")["volumeHandle"], node)
 
 
-def _label(demand: Demand) -> str:
+def _volume_label(demand: DesiredAttachment) -> str:
     return digest(demand.unique_name)[:40]
 
 
-def _new_attachment(demand: Demand) -> Object:
+def _new_attachment(demand: DesiredAttachment) -> Object:
     return {
         "apiVersion": VOLUME_ATTACHMENTS.api_version,
         "kind": VOLUME_ATTACHMENTS.kind,
         "metadata": {
-            "name": _name(demand.volume, demand.node),
-            "labels": {VOLUME_KEY: _label(demand)},
+            "name": _attachment_name_for(demand.volume, demand.node),
+            "labels": {VOLUME_KEY: _volume_label(demand)},
             "annotations": {VOLUME_KEY: demand.unique_name},
         },
         "spec": {
@@ -231,11 +237,11 @@ def _attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:
         volume = views[Volume].get("", attachment.volume or "")
         if attachment.unique_name:
             yield attachment.unique_name, attachment
-        elif volume is not None and volume.get("csi") and attachment.name == _name(volume, node):
-            yield Demand(volume, node).unique_name, attachment
+        elif volume is not None and volume.get("csi") and attachment.name == _attachment_name_for(volume, node):
+            yield DesiredAttachment(volume, node).unique_name, attachment
 
 
-def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand], now: datetime) -> None:
+def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, DesiredAttachment], now: datetime) -> None:
     """Detach what is not needed, and list the rest in `volumesAttached`."""
     node = views[Node].get("", name)
     before = (node.attached if node is not None else None) or []
@@ -255,7 +261,7 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand]
                 continue
         if attachment.attached:
             attached.add(volume)
-    _remember(views, f"unneeded {name}", unneeded_since)
+    _set_or_clear_memory(views, f"unneeded {name}", unneeded_since)
     if node is not None and (detach or attached != listed):
         entries = [entry for entry in before if entry["name"] in attached]
         entries += [{"name": each, "devicePath": ""} for each in sorted(attached - listed)]
@@ -266,7 +272,7 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand]
     ]
 
 
-def _progress_events(demand: Demand, attachment: Attachment, listed: bool) -> list[Event]:
+def _progress_events(demand: DesiredAttachment, attachment: Attachment, listed: bool) -> list[Event]:
     volume = f'volume "{demand.volume.name}"'
     if attachment.attached and not listed:
         return demand.events("SuccessfulAttachVolume", f"AttachVolume.Attach succeeded for {volume} ", "Normal")
@@ -292,7 +298,7 @@ def _requeue(plan: Plan, seconds: float) -> None:
     plan.requeue_after = min(plan.requeue_after or seconds, seconds)
 
 
-def _remember(views: Views, key: str, value: object) -> None:
+def _set_or_clear_memory(views: Views, key: str, value: object) -> None:
     if value:
         views.memory[key] = value
     else:

@@ -61,7 +61,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a Namespace."""
     if key not in ("/kube-system", f"/{_NAMESPACE}"):
         return Plan()
-    tokens = [token for row in views[Secret].with_field("type", _TOKEN_TYPE) if (token := _token(row, now))]
+    tokens = [
+        token for row in views[Secret].with_field("type", _TOKEN_TYPE) if (token := _parse_signing_token(row, now))
+    ]
     plan = Plan(requeue_after=min((token.seconds_left for token in tokens if token.seconds_left), default=None))
     if not tokens and views[ConfigMap].get(_NAMESPACE, _NAME) is None:
         return plan
@@ -84,7 +86,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _token(row: Secret, now: datetime) -> Token | None:
+def _parse_signing_token(row: Secret, now: datetime) -> Token | None:
     """None unless the Secret is a valid token that may sign."""
     try:
         id, secret, signs, expiration = (

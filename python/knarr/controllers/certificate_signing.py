@@ -56,7 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
         plan.requeue_after = _REVIEW_SECONDS
         if approved := approval.condition(views, found.spec):
-            decided = {"status": {"conditions": [approved | _times(now)]}}
+            decided = {"status": {"conditions": [approved | _condition_timestamps(now)]}}
             plan.writes.append(Write("patch", *where, decided, "approval", uid=found.uid, revision=found.revision))
     authority, signing_key = (views.settings.get(name) for name in ("root_ca", "signing_key"))
     if authority and signing_key and _awaits_signature(found):
@@ -79,10 +79,10 @@ def _sign(found: Request, authority: str, signing_key: str, now: datetime) -> Ob
         return {"certificate": base64.b64encode(signers.issue(found.spec, authority, signing_key, now)).decode()}
     except signers.Rejected as error:
         failed = {"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": str(error)}
-        return {"conditions": [*(found.conditions or ()), failed | _times(now)]}
+        return {"conditions": [*(found.conditions or ()), failed | _condition_timestamps(now)]}
 
 
-def _times(now: datetime) -> Object:
+def _condition_timestamps(now: datetime) -> Object:
     return {"lastUpdateTime": format_time(now), "lastTransitionTime": format_time(now)}
 
 

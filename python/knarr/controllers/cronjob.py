@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfoNotFoundError
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
-from knarr.controllers._cronjob.schedule import Clock, Schedule, due
+from knarr.controllers._cronjob.schedule import Clock, Schedule, latest_due_run
 from knarr.controllers._ownership import in_same_namespace
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
@@ -73,7 +73,7 @@ class _LastSchedule(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Work:
+class _ReconcileState:
     """The state of one reconcile."""
 
     views: Views
@@ -104,25 +104,25 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     status = cronjob.status or {}
     jobs = in_same_namespace(cronjob, views[ChildJob].controlled_by(cronjob.uid))
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
-    work = _Work(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
-    _check_active(work)
+    work = _ReconcileState(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
+    _prune_active_jobs(work)
     _record_jobs(work)
     # Keep old Jobs until the status has recorded their times. The status write wakes this key again.
     if not work.changes:
-        _clean_up(work)
+        _prune_finished_jobs(work)
     observed = _status_writes(work)
-    changed = _schedule_changed(work, key)
+    changed = _schedule_changed_at(work, key)
     if cronjob.deleted is None:
-        schedule = _schedule(work)
+        schedule = _parse_schedule(work)
         if schedule is not None:
-            _start(work, schedule, changed)
+            _start_due_job(work, schedule, changed)
     if plan.writes:
         plan.failed = lambda error: observed
     plan.writes += _status_writes(work)
     return plan
 
 
-def _status_writes(work: _Work) -> list[Write]:
+def _status_writes(work: _ReconcileState) -> list[Write]:
     cronjob, changes = work.cronjob, dict(work.changes)
     if work.active != (work.status.get("active") or []):
         changes["active"] = work.active or None
@@ -132,7 +132,7 @@ def _status_writes(work: _Work) -> list[Write]:
     return [Write("patch", CRON_JOBS, cronjob.namespace, cronjob.name, body, "status", uid=cronjob.uid, group=_STATUS)]
 
 
-def _check_active(work: _Work) -> None:
+def _prune_active_jobs(work: _ReconcileState) -> None:
     """Removes the Jobs that have finished or disappeared from the list of running ones. The view may not have a new Job
     yet, so the server confirms that one is missing. Raises ApiError if it cannot tell."""
     namespace, running = work.cronjob.namespace, []
@@ -143,14 +143,14 @@ def _check_active(work: _Work) -> None:
                 work.add_event("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
             else:
                 running.append(entry)
-        elif _exists(work, entry["name"], entry["uid"]):
+        elif _job_exists(work, entry["name"], entry["uid"]):
             running.append(entry)
         else:
             work.add_event("MissingJob", f"Active job went missing: {entry['name']}")
     work.active = running
 
 
-def _exists(work: _Work, name: str, uid: str) -> bool:
+def _job_exists(work: _ReconcileState, name: str, uid: str) -> bool:
     if not _JOB_NAME.fullmatch(name):  # a status may contain anything
         return False
     (found,) = work.views.ask(Question(JOBS.path(work.cronjob.namespace, name)))
@@ -161,7 +161,7 @@ def _exists(work: _Work, name: str, uid: str) -> bool:
     return bool(found["metadata"]["uid"] == uid)
 
 
-def _record_jobs(work: _Work) -> None:
+def _record_jobs(work: _ReconcileState) -> None:
     """Adds new Jobs to the list of running ones, and updates the times of the last start and the last success."""
     known = {entry["uid"] for entry in work.active}
     for job in work.jobs:
@@ -184,13 +184,13 @@ def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
     return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
 
 
-def _time(work: _Work, name: str) -> datetime | None:
+def _status_time(work: _ReconcileState, name: str) -> datetime | None:
     """A timestamp field of the status, including pending changes."""
     return time_or_none(work.changes.get(name) or work.status.get(name))
 
 
-def _advance_time(work: _Work, name: str, time: datetime) -> None:
-    before = _time(work, name)
+def _advance_time(work: _ReconcileState, name: str, time: datetime) -> None:
+    before = _status_time(work, name)
     if before is None or time.replace(microsecond=0) > before:
         work.changes[name] = format_time(time)
 
@@ -199,7 +199,7 @@ def _job_reference(job: ChildJob) -> Object:
     return reference(JOBS, job.namespace, job.name, job.uid) | {"resourceVersion": str(job.revision)}
 
 
-def _clean_up(work: _Work) -> None:
+def _prune_finished_jobs(work: _ReconcileState) -> None:
     """Keeps only the last finished Jobs."""
     for outcome, limit in (("Complete", "successfulJobsHistoryLimit"), ("Failed", "failedJobsHistoryLimit")):
         kept = work.spec.get(limit)
@@ -208,10 +208,10 @@ def _clean_up(work: _Work) -> None:
         ended = [job for job in work.jobs if job.outcome == outcome and job.deleted is None]
         ended.sort(key=lambda job: (job.started is None, job.started or "", job.name))
         for job in ended[: max(0, len(ended) - kept)]:
-            _delete(work, job.name, job.uid, _START)
+            _delete_job(work, job.name, job.uid, _START)
 
 
-def _delete(work: _Work, name: str, uid: str, group: int) -> None:
+def _delete_job(work: _ReconcileState, name: str, uid: str, group: int) -> None:
     work.plan.writes.append(
         Write(
             "delete",
@@ -228,7 +228,7 @@ def _delete(work: _Work, name: str, uid: str, group: int) -> None:
     )
 
 
-def _schedule_changed(work: _Work, key: str) -> int:
+def _schedule_changed_at(work: _ReconcileState, key: str) -> int:
     """When this process last saw the schedule or the time zone change; 0 if never."""
     current = _LastSchedule(work.cronjob.uid, work.spec.get("schedule"), work.spec.get("timeZone"))
     before: _LastSchedule = work.views.memory.get(key, current)
@@ -239,7 +239,7 @@ def _schedule_changed(work: _Work, key: str) -> int:
     return current.changed
 
 
-def _schedule(work: _Work) -> Schedule | None:
+def _parse_schedule(work: _ReconcileState) -> Schedule | None:
     """The parsed schedule, or None if no Job should be started. An event then says why."""
     text, zone = work.spec.get("schedule", ""), work.spec.get("timeZone")
     try:
@@ -252,14 +252,14 @@ def _schedule(work: _Work) -> Schedule | None:
     return None
 
 
-def _start(work: _Work, schedule: Schedule, changed: int) -> None:
+def _start_due_job(work: _ReconcileState, schedule: Schedule, changed: int) -> None:
     """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
     changed. Its times before that were never due, so they are not missed."""
     spec, now = work.spec, int(work.now)
-    since = _time(work, "lastScheduleTime") or time_or_none(work.cronjob.created)
+    since = _status_time(work, "lastScheduleTime") or time_or_none(work.cronjob.created)
     begin = int(since.timestamp()) if since else now
     try:
-        found = due(schedule, begin, now)
+        found = latest_due_run(schedule, begin, now)
     except ValueError as error:
         work.add_event("InvalidSchedule", f"invalid schedule: {spec.get('schedule')} : {error}", "Warning")
         return
@@ -273,13 +273,13 @@ def _start(work: _Work, schedule: Schedule, changed: int) -> None:
         when = datetime.fromtimestamp(found.latest, UTC).strftime("%a, %d %b %Y %H:%M:%S %z")
         work.add_event("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
         return
-    if found.many and (deadline is None or due(schedule, max(begin, now - deadline), now).many):
+    if found.many and (deadline is None or latest_due_run(schedule, max(begin, now - deadline), now).many):
         words = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
         work.add_event("TooManyMissedTimes", words, "Warning")
     _start_at(work, schedule, found.latest)
 
 
-def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
+def _start_at(work: _ReconcileState, schedule: Schedule, time: int) -> None:
     spec, cronjob = work.spec, work.cronjob
     name = _job_name(cronjob, time)
     if any(entry["name"] == name for entry in work.active):
@@ -297,14 +297,14 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
         return
     if policy == "Replace":
         for entry in work.active:
-            _delete(work, entry["name"], entry["uid"], _REPLACE)
+            _delete_job(work, entry["name"], entry["uid"], _REPLACE)
         work.active = []
     work.plan.writes.append(
         Write(
             "create",
             JOBS,
             cronjob.namespace,
-            body=_job(cronjob, name, time, schedule),
+            body=_new_job(cronjob, name, time, schedule),
             group=_START,
             exists_ok=True,
             on_success=work.event("SuccessfulCreate", f"Created job {name}"),
@@ -319,7 +319,7 @@ def _job_name(cronjob: CronJob, time: int) -> str:
     return f"{cronjob.name}-{time // 60}"
 
 
-def _job(cronjob: CronJob, name: str, time: int, schedule: Schedule) -> Object:
+def _new_job(cronjob: CronJob, name: str, time: int, schedule: Schedule) -> Object:
     template = (cronjob.spec or {}).get("jobTemplate") or {}
     metadata = template.get("metadata") or {}
     when = datetime.fromtimestamp(time, schedule.clock.zone or UTC).isoformat().replace("+00:00", "Z")

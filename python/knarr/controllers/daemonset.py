@@ -20,8 +20,8 @@ from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, POD
 from knarr.controllers import _revisions
 from knarr.controllers._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
 from knarr.controllers._daemonset.rollout import Step, allows_surge, is_new, replace
-from knarr.controllers._ownership import adoptable, in_same_namespace
-from knarr.controllers._pods import burst
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import pods_per_plan_max
 from knarr.controllers._revisions import LatestRevision, Revision
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
@@ -34,7 +34,7 @@ _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the stat
 
 
 @dataclass(slots=True)
-class _Work:
+class _ReconcileState:
     """The state of one reconcile."""
 
     views: Views
@@ -65,10 +65,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         # While it is being deleted, its revisions are deleted too, in any order, so no decisions are possible.
         views.memory.pop(key, None)
         return plan
-    revisions = _revisions.history(views, plan, DAEMON_SETS, found)
-    newest = _revisions.newest(views, plan, DAEMON_SETS, found, revisions, REVISION)
+    revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
+    newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
-    work = _Work(views, plan, found, newest, now, views[Node].all(), _by_node(pods))
+    work = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
     choice = NodeFilter(found)
     for node in work.nodes:
         wanted, stays = choice.wants(node)
@@ -83,12 +83,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     step.create.sort(key=refusals.__getitem__)
     _count_refusals(work, key, step, refusals)
     _write_status(work)
-    _execute(work, step)
+    _plan_pod_writes(work, step)
     _prune_history(work, revisions, pods)
     return plan
 
 
-def _count_refusals(work: _Work, key: str, step: Step, refusals: Counter[str]) -> None:
+def _count_refusals(work: _ReconcileState, key: str, step: Step, refusals: Counter[str]) -> None:
     """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
     rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
@@ -120,7 +120,7 @@ def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> li
     return merged
 
 
-def _prune_history(work: _Work, revisions: list[Revision], pods: list[Pod]) -> None:
+def _prune_history(work: _ReconcileState, revisions: list[Revision], pods: list[Pod]) -> None:
     """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
     current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
     past = [row for row in revisions if row.name not in current]
@@ -140,14 +140,14 @@ def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
         else:
             pods.append(pod)
     orphans = (pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None)
-    for pod in adoptable(views, DAEMON_SETS, found, orphans):
+    for pod in confirm_adoptable(views, DAEMON_SETS, found, orphans):
         owner = controller_reference(DAEMON_SETS, found.name, found.uid)
         plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
         pods.append(pod)
     return pods
 
 
-def _by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
+def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
     """Group pods by node: bound pods first, then the oldest. Skips ended pods that are being deleted."""
     on_nodes: dict[str, list[Pod]] = {}
     for pod in sorted(pods, key=lambda pod: (not pod.node, pod.created or "", pod.name)):
@@ -156,7 +156,7 @@ def _by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
     return on_nodes
 
 
-def _sync_nodes(work: _Work) -> Step:
+def _sync_nodes(work: _ReconcileState) -> Step:
     """Makes sure that each wanted node has one pod, and others none."""
     step = Step()
     _expire_backoffs(work)
@@ -176,7 +176,7 @@ def _sync_nodes(work: _Work) -> Step:
     return step
 
 
-def _delete_surplus(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
+def _delete_surplus(work: _ReconcileState, node: str, pods: list[Pod], step: Step) -> None:
     """Delete surplus pods on a node whose pod may stay."""
     found = work.found
     running: list[Pod] = []
@@ -205,19 +205,19 @@ def _delete_surplus(work: _Work, node: str, pods: list[Pod], step: Step) -> None
         step.delete.append(old[0])
 
 
-def _backoffs(work: _Work) -> dict[tuple[str, str, int], tuple[datetime, float]]:
+def _backoffs(work: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
     """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
     pauses: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
     return pauses
 
 
-def _expire_backoffs(work: _Work) -> None:
+def _expire_backoffs(work: _ReconcileState) -> None:
     pauses = _backoffs(work)
     for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
         del pauses[old]
 
 
-def _may_delete(work: _Work, node: str) -> bool:
+def _may_delete(work: _ReconcileState, node: str) -> bool:
     """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
     pauses = _backoffs(work)
     key = (work.found.uid, node, work.found.generation or 0)
@@ -230,12 +230,12 @@ def _may_delete(work: _Work, node: str) -> bool:
     return True
 
 
-def _execute(work: _Work, step: Step) -> None:
+def _plan_pod_writes(work: _ReconcileState, step: Step) -> None:
     found = work.found
     regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
     made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
     not_made = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
-    nodes = step.create[: min(_BURST, burst(found.template))]
+    nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
     for node, batch in zip(nodes, slow_start(len(nodes)), strict=True):
         body = new_pod(found, work.newest.hash, node)
         work.plan.writes.append(
@@ -267,7 +267,7 @@ def _execute(work: _Work, step: Step) -> None:
         work.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
 
 
-def _write_status(work: _Work) -> None:
+def _write_status(work: _ReconcileState) -> None:
     found, before = work.found, work.found.status or {}
     there = {node.name for node in work.nodes} & work.pods.keys()
     first = [work.pods[node][0] for node in there & work.wanted]

@@ -22,16 +22,16 @@ from knarr.controllers._annotations import NUMBER_MAX, parse_number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers._deployment.template import HASH, template_key
-from knarr.controllers._ownership import adoptable, controlled, in_same_namespace
+from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     adopt,
     condition,
-    condition_set,
     controller_reference,
     release,
     split,
     stable_hash,
+    with_condition,
 )
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
@@ -42,7 +42,7 @@ _CREATE_ERROR: Final = "ReplicaSetCreateError"
 
 
 @dataclass(slots=True)
-class _Work:
+class _ReconcileState:
     """The state of one reconcile."""
 
     views: Views
@@ -84,9 +84,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if adopting:
         # An orphan may be the new ReplicaSet, so decide nothing else until adoption is done.
         return plan
-    new = rollout.find_new(deployment, sets)
+    new = rollout.find_new_replica_set(deployment, sets)
     old = [row for row in sets if new is None or row.uid != new.uid]
-    work = _Work(
+    work = _ReconcileState(
         views,
         plan,
         deployment,
@@ -102,16 +102,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     work.conditions = status.pause_conditions(deployment, work.conditions, now)
     if spec.get("paused") or _was_resized(work):
-        _ensure_new(work, create=False)
+        _ensure_new_replica_set(work, create=False)
         _resize(work)
         if spec.get("paused"):
-            _clean_up(work)
+            _prune_old_sets(work)
         _write_status(work, rolling=False)
         plan.writes += _patch_writes(work)
         return plan
     steady = _rolling_update(work) if deployment.rolling else _recreate(work)
     if steady and work.new is not None and status.is_complete(deployment, _new_status(work)):
-        _clean_up(work)
+        _prune_old_sets(work)
     _write_status(work, rolling=True)
     plan.writes += _patch_writes(work)
     return plan
@@ -124,19 +124,21 @@ def _claim_sets(
     lens = views[ReplicaSet]
     strays = in_same_namespace(deployment, views[Identity].strays(deployment.uid, selector))
     gone = {row.uid for row in strays}
-    sets = [row for row in controlled(views, ReplicaSet, deployment.namespace, deployment.uid) if row.uid not in gone]
+    sets = [
+        row for row in controlled_rows(views, ReplicaSet, deployment.namespace, deployment.uid) if row.uid not in gone
+    ]
     adopting = False
     if deployment.deleted is None:
         owner = controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)
         plan.writes += (release(REPLICA_SETS, row.namespace, row.name, row.uid, deployment.uid) for row in strays)
         orphans = (row for row in lens.orphans(selector, deployment.namespace) if row.deleted is None)
-        for row in adoptable(views, DEPLOYMENTS, deployment, orphans):
+        for row in confirm_adoptable(views, DEPLOYMENTS, deployment, orphans):
             plan.writes.append(adopt(REPLICA_SETS, row.namespace, row.name, row.uid, owner))
             adopting = True
     return sets, adopting
 
 
-def _was_resized(work: _Work) -> bool:
+def _was_resized(work: _ReconcileState) -> bool:
     """Whether the number of replicas has changed since the active sets were sized."""
     return any(_has_stale_size(work.deployment, row) for row in work.sets)
 
@@ -145,7 +147,7 @@ def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:
     return row.replicas > 0 and row.annotated_size(DESIRED) not in (None, deployment.replicas)
 
 
-def _resize(work: _Work) -> None:
+def _resize(work: _ReconcileState) -> None:
     """Fit the sets to the number of replicas, without advancing the rollout."""
     sizes = rollout.resize(work.deployment, work.new, work.old)
     if sizes is None:
@@ -157,13 +159,13 @@ def _resize(work: _Work) -> None:
             _scale(work, row, sizes.get(row.uid, row.replicas))
 
 
-def _ensure_new(work: _Work, *, create: bool) -> bool:
+def _ensure_new_replica_set(work: _ReconcileState, *, create: bool) -> bool:
     """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
     deployment, new = work.deployment, work.new
     revision = min(max((parse_number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
     if new is None:
         if create:
-            _create(work, revision)
+            _create_replica_set(work, revision)
         return False
     change = rollout.annotations_for(deployment, dict(new.annotations or {}), revision, exists=True)
     body: Object = {}
@@ -192,17 +194,17 @@ def _is_creation_unrecorded(deployment: Deployment, new: ReplicaSet, progress: O
     return progress.get("reason") == _CREATE_ERROR or 0 < noted < parse_number(new.annotation(REVISION))
 
 
-def _record_creation(work: _Work, name: str) -> None:
+def _record_creation(work: _ReconcileState, name: str) -> None:
     _record_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
 
 
-def _record_progress(work: _Work, reason: str, message: str) -> None:
+def _record_progress(work: _ReconcileState, reason: str, message: str) -> None:
     if work.deployment.deadline is not None:
         progress = status.new_condition("Progressing", "True", reason, message, work.now)
-        work.conditions = condition_set(work.conditions, progress)
+        work.conditions = with_condition(work.conditions, progress)
 
 
-def _create(work: _Work, revision: int) -> None:
+def _create_replica_set(work: _ReconcileState, revision: int) -> None:
     """Plan the creation of the new ReplicaSet. If its name is taken, raise the collision count to get another."""
     deployment = work.deployment
     spec = deployment.spec or {}
@@ -250,17 +252,17 @@ def _create(work: _Work, revision: int) -> None:
 
     def failed(error: str) -> list[Write]:
         progress = status.new_condition("Progressing", "False", _CREATE_ERROR, words + error, work.now)
-        conditions = condition_set(kept, progress)
+        conditions = with_condition(kept, progress)
         return [] if conditions == kept else [_status_patch(deployment, {"status": {"conditions": conditions}})]
 
     if deployment.deadline is not None:
         work.plan.failed = failed
 
 
-def _rolling_update(work: _Work) -> bool:
+def _rolling_update(work: _ReconcileState) -> bool:
     """One step of a rolling update. Returns whether nothing is left to do."""
     deployment = work.deployment
-    steady = _ensure_new(work, create=True)
+    steady = _ensure_new_replica_set(work, create=True)
     new = work.new
     if new is None:
         return False
@@ -271,17 +273,17 @@ def _rolling_update(work: _Work) -> bool:
     if size != new.replicas:
         _scale(work, new, size)
         return False
-    shrunk = rollout.shrink_old(deployment, new, work.old)
+    shrunk = rollout.scale_down_old_sets(deployment, new, work.old)
     for row in work.old:
         if row.uid in shrunk:
             _scale(work, row, shrunk[row.uid])
     return steady and not shrunk
 
 
-def _recreate(work: _Work) -> bool:
+def _recreate(work: _ReconcileState) -> bool:
     """One step: no new pod is created before the last old one is gone."""
     gone = _old_pods_gone(work)
-    steady = _ensure_new(work, create=gone)
+    steady = _ensure_new_replica_set(work, create=gone)
     for row in work.old:
         if row.replicas > 0:
             _scale(work, row, 0)
@@ -293,7 +295,7 @@ def _recreate(work: _Work) -> bool:
     return steady
 
 
-def _old_pods_gone(work: _Work) -> bool:
+def _old_pods_gone(work: _ReconcileState) -> bool:
     """Check both the sets and the pods: a status omits terminating pods, and the view may lack new ones."""
     if not all(row.empty for row in work.old):
         return False
@@ -309,7 +311,7 @@ def _old_pods_gone(work: _Work) -> bool:
     return not running
 
 
-def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
+def _scale(work: _ReconcileState, row: ReplicaSet, size: int) -> None:
     """Plan a set's size and the annotations that record it."""
     body: Object = {}
     wanted = rollout.size_annotations(work.deployment)
@@ -326,7 +328,7 @@ def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
         _add_patch(work, row, body, event)
 
 
-def _add_patch(work: _Work, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
+def _add_patch(work: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
     """Add to the single patch that a set gets in this plan."""
     _, before, earlier = work.amended.get(row.uid, (row, {}, None))
     merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
@@ -338,7 +340,7 @@ def _add_patch(work: _Work, row: ReplicaSet, body: Object, event: Event | None =
     work.amended[row.uid] = (row, merged, event or earlier)
 
 
-def _patch_writes(work: _Work) -> list[Write]:
+def _patch_writes(work: _ReconcileState) -> list[Write]:
     """The ReplicaSet patches. Scale-downs go first, so the total stays within the surge whichever write fails."""
     return [
         Write(
@@ -356,8 +358,8 @@ def _patch_writes(work: _Work) -> list[Write]:
     ]
 
 
-def _clean_up(work: _Work) -> None:
-    for row in rollout.removable(work.deployment, work.old):
+def _prune_old_sets(work: _ReconcileState) -> None:
+    for row in rollout.sets_to_prune(work.deployment, work.old):
         if row.uid in work.amended:  # a paused Deployment is scaling it up
             continue
         work.plan.writes.append(
@@ -375,11 +377,11 @@ def _clean_up(work: _Work) -> None:
         )
 
 
-def _new_status(work: _Work) -> Object:
+def _new_status(work: _ReconcileState) -> Object:
     return status.calculate(work.deployment, work.new, work.sets, work.conditions, work.now)
 
 
-def _write_status(work: _Work, *, rolling: bool) -> None:
+def _write_status(work: _ReconcileState, *, rolling: bool) -> None:
     deployment = work.deployment
     after = _new_status(work)
     if rolling:

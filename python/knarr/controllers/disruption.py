@@ -179,7 +179,7 @@ def _pending_evictions(
     return promised
 
 
-def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.Total, int]:
+def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.ExpectedPods, int]:
     """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
     owners = ((pod.name, pod.owners) for pod in pods)
     if found.max_unavailable is not None:
@@ -189,8 +189,8 @@ def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales
         total = scales.total(views, found.namespace, owners)
         return total, resolve_percentage(found.min_available, total.replicas)
     if found.min_available is not None:
-        return scales.Total(len(pods)), found.min_available
-    return scales.Total(0), 0
+        return scales.ExpectedPods(len(pods)), found.min_available
+    return scales.ExpectedPods(0), 0
 
 
 def _overlap_warnings(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:

@@ -69,7 +69,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     }
     if found is None:
         plan.writes.append(Write("create", ENDPOINTS, namespace, body=body))
-    elif (_normalize(found.subsets), found.labels or {}, bool(found.over)) != (_normalize(subsets), labels, over):
+    elif (_normalize_subsets(found.subsets), found.labels or {}, bool(found.over)) != (
+        _normalize_subsets(subsets),
+        labels,
+        over,
+    ):
         body["metadata"] |= {"uid": found.uid, "resourceVersion": str(found.revision)}
         plan.writes.append(Write("update", ENDPOINTS, namespace, name, body, uid=found.uid, revision=found.revision))
     return plan
@@ -126,7 +130,7 @@ def _is_listed(pod: Pod) -> bool:
     return True
 
 
-def _normalize(subsets: list[Object] | None) -> list[str]:
+def _normalize_subsets(subsets: list[Object] | None) -> list[str]:
     """Subsets in a comparable form. Empty port names are not stored, so they are ignored."""
     normal = []
     for subset in subsets or []:

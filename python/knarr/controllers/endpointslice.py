@@ -28,7 +28,7 @@ from knarr.controllers._endpoints import (
     target_ref,
     trigger_time_annotation,
 )
-from knarr.controllers._topology import Node, NoHints, assign, zone_shares
+from knarr.controllers._topology import Node, NoHints, assign_zone_hints, zone_shares
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -70,11 +70,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
         # The garbage collector deletes the slices of deleted Services; an ExternalName needs none.
         if service is not None:
-            plan.writes += [_delete(row) for row in slices]
+            plan.writes += [_delete_slice(row) for row in slices]
         return plan
     if not service.selector or service.deleted is not None:
         return plan
-    labels = _labels(service)
+    labels = _slice_labels(service)
     pods = [
         pod
         for pod in views[Pod].labelled(service.selector, service.namespace)
@@ -83,7 +83,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     wanted = _desired_endpoints(views, service, pods)
     if service.topology_aware:
         plan.requeue_after = _ZONES_SECONDS
-        _hint_zones(views, plan, service, wanted)
+        _add_zone_hints(views, plan, service, wanted)
     else:
         views.memory.pop(key, None)
     marks = (labels, trigger_time_annotation(service, pods))
@@ -96,7 +96,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         fitting = by_ports.get((family, ports_key(ports)), [])
         taken.update(row.uid for row in fitting)
         _sync_slices(plan, service, family, ports, endpoints, fitting, marks)
-    plan.writes += [_delete(row) for row in slices if row.uid not in taken]
+    plan.writes += [_delete_slice(row) for row in slices if row.uid not in taken]
     nodes = len(views[Node])
     if plan.writes and nodes >= _BATCHING_NODES_MIN:
         left = nodes / _NODES_PER_SECOND - (now - written.get(key, datetime.min.replace(tzinfo=UTC))).total_seconds()
@@ -155,7 +155,9 @@ def _hints(service: Service, endpoint: Object) -> Object:
     return {field: [{"name": name}] for field, name in (("forZones", endpoint.get("zone")), ("forNodes", node)) if name}
 
 
-def _hint_zones(views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]) -> None:
+def _add_zone_hints(
+    views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]
+) -> None:
     """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
     shares = zone_shares(views[Node].all())
     told: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
@@ -164,7 +166,9 @@ def _hint_zones(views: Views, plan: Plan, service: Service, desired: dict[tuple[
         endpoints = {uid: each for (own, _), group in desired.items() if own == family for uid, each in group.items()}
         ready = [endpoints[uid] for uid in sorted(endpoints) if endpoints[uid]["conditions"]["ready"]]
         try:
-            for endpoint, zone in zip(ready, assign([each.get("zone") for each in ready], shares), strict=True):
+            for endpoint, zone in zip(
+                ready, assign_zone_hints([each.get("zone") for each in ready], shares), strict=True
+            ):
                 endpoint["hints"] = {"forZones": [{"name": zone}]}
             text = f"Topology Aware Hints has been enabled, addressType: {family}"
             event = Event(about, "TopologyAwareHintsEnabled", text)
@@ -208,9 +212,9 @@ def _sync_slices(
     spare = len(empty) == len(slices) and not new  # a Service without endpoints keeps one empty slice
     for row in slices:
         if not after[row.uid] and not (spare and row is empty[0]):
-            plan.writes.append(_delete(row))
+            plan.writes.append(_delete_slice(row))
         elif row.uid in changed:
-            body = _body(service, family, ports, after[row.uid], marks)
+            body = _slice_body(service, family, ports, after[row.uid], marks)
             body["metadata"] |= {"name": row.name, "uid": row.uid, "resourceVersion": str(row.revision)}
             plan.writes.append(
                 Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
@@ -219,12 +223,12 @@ def _sync_slices(
     if not slices and not chunks:
         chunks = [[]]
     for chunk in chunks:
-        body = _body(service, family, ports, chunk, marks)
+        body = _slice_body(service, family, ports, chunk, marks)
         body["metadata"]["generateName"] = f"{service.name}-"
         plan.writes.append(Write("create", ENDPOINT_SLICES, service.namespace, body=body))
 
 
-def _body(
+def _slice_body(
     service: Service, family: str, ports: list[Object], endpoints: list[Object], marks: tuple[dict[str, str], Object]
 ) -> Object:
     return {
@@ -241,7 +245,7 @@ def _body(
     }
 
 
-def _labels(service: Service) -> dict[str, str]:
+def _slice_labels(service: Service) -> dict[str, str]:
     """The slice's labels: those of the Service, plus the service-name, managed-by and headless labels."""
     reserved = {_SERVICE, _MANAGED_BY, _HEADLESS}
     labels = {key: value for key, value in (service.labels or {}).items() if key not in reserved}
@@ -251,7 +255,7 @@ def _labels(service: Service) -> dict[str, str]:
     return labels
 
 
-def _delete(row: Slice) -> Write:
+def _delete_slice(row: Slice) -> Write:
     return Write("delete", ENDPOINT_SLICES, row.namespace, row.name, uid=row.uid, missing_ok=True)
 
 

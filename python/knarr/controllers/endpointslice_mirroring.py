@@ -59,7 +59,7 @@ class Slice(NamedTuple):
     ports: Annotated[list[dict[str, Any]] | None, "ports"]
 
 
-class _Group(NamedTuple):
+class _DesiredSlice(NamedTuple):
     """The wanted contents of one slice."""
 
     family: str
@@ -76,12 +76,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     mine = {"matchLabels": {_SERVICE: name, _MANAGED_BY: MANAGER}}
     left = [row for row in views[Slice].selected(mine, namespace) if row.deleted is None]
     if found is None or not _should_mirror(found) or service is None or service.selector:
-        plan.writes += [_delete(row) for row in left]
+        plan.writes += [_delete_slice(row) for row in left]
         return plan
     if found.deleted is not None:
         return plan
-    groups, skipped = _groups(found.subsets or [])
-    new: list[_Group] = []
+    groups, skipped = _desired_slices(found.subsets or [])
+    new: list[_DesiredSlice] = []
     by_ports = {(row.family, ports_key(row.ports)): row for row in reversed(left)}
     unused: dict[str | None, dict[str, Slice]] = {}
     for each in reversed(left):
@@ -93,17 +93,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             continue
         del unused[row.family][row.name]
         if not _is_up_to_date(row, found, group):
-            plan.writes.append(_update(row, found, group))
+            plan.writes.append(_update_slice(row, found, group))
     for group in new:
         # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. Its address family cannot
         # change.
         if spare := unused.get(group.family):
-            plan.writes.append(_update(spare.popitem()[1], found, group))
+            plan.writes.append(_update_slice(spare.popitem()[1], found, group))
             continue
-        body = _body(found, group)
+        body = _slice_body(found, group)
         body["metadata"]["generateName"] = f"{name}-"
         plan.writes.append(Write("create", ENDPOINT_SLICES, namespace, body=body))
-    plan.writes += [_delete(row) for rows in unused.values() for row in reversed(rows.values())]
+    plan.writes += [_delete_slice(row) for rows in unused.values() for row in reversed(rows.values())]
     if skipped and plan.writes:
         text = f"A max of {_ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
         regarding = reference(ENDPOINTS, namespace, name, found.uid)
@@ -117,19 +117,19 @@ def _should_mirror(found: Endpoints) -> bool:
     return (found.labels or {}).get(_SKIP) != "true" and _LEADER not in (found.annotations or {})
 
 
-def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
+def _desired_slices(subsets: Iterable[Object]) -> tuple[list[_DesiredSlice], int]:
     """The desired slices, and the number of addresses over the limit. Subsets with the same ports are combined."""
-    groups: dict[tuple[str, str], _Group] = {}
+    groups: dict[tuple[str, str], _DesiredSlice] = {}
     skipped = 0
     for subset in subsets:
-        ports = [_port(port) for port in subset.get("ports") or []]
+        ports = [_slice_port(port) for port in subset.get("ports") or []]
         ports.sort(key=lambda port: json.dumps(port, sort_keys=True))
         ports_text = json.dumps(ports, sort_keys=True)
         for field, ready in (("addresses", True), ("notReadyAddresses", False)):
             for address in subset.get(field) or []:
                 ip = parse_address(address["ip"])
                 family = f"IPv{ip.version}"
-                group = groups.setdefault((family, ports_text), _Group(family, ports, {}))
+                group = groups.setdefault((family, ports_text), _DesiredSlice(family, ports, {}))
                 if len(group.endpoints) >= _ADDRESSES_MAX and str(ip) not in group.endpoints:
                     skipped += 1
                     continue
@@ -137,7 +137,7 @@ def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
     return [groups[key] for key in sorted(groups)], skipped
 
 
-def _port(port: Object) -> Object:
+def _slice_port(port: Object) -> Object:
     made: Object = {
         "name": port.get("name") or "",
         "port": port["port"],
@@ -161,7 +161,7 @@ def _annotations(found: Endpoints) -> dict[str, str]:
     return {key: value for key, value in (found.annotations or {}).items() if key not in _NOT_COPIED}
 
 
-def _is_up_to_date(row: Slice, found: Endpoints, group: _Group) -> bool:
+def _is_up_to_date(row: Slice, found: Endpoints, group: _DesiredSlice) -> bool:
     """Whether the slice is up to date; the order of endpoints does not matter."""
 
     def canonical(endpoints: Iterable[Object]) -> list[str]:
@@ -175,7 +175,7 @@ def _is_up_to_date(row: Slice, found: Endpoints, group: _Group) -> bool:
     )
 
 
-def _body(found: Endpoints, group: _Group) -> Object:
+def _slice_body(found: Endpoints, group: _DesiredSlice) -> Object:
     metadata: Object = {
         "labels": _labels(found),
         "ownerReferences": [controller_reference(ENDPOINTS, found.name, found.uid)],
@@ -192,13 +192,13 @@ def _body(found: Endpoints, group: _Group) -> Object:
     }
 
 
-def _update(row: Slice, found: Endpoints, group: _Group) -> Write:
-    body = _body(found, group)
+def _update_slice(row: Slice, found: Endpoints, group: _DesiredSlice) -> Write:
+    body = _slice_body(found, group)
     body["metadata"] |= {"name": row.name, "uid": row.uid, "resourceVersion": str(row.revision)}
     return Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
 
 
-def _delete(row: Slice) -> Write:
+def _delete_slice(row: Slice) -> Write:
     return Write("delete", ENDPOINT_SLICES, row.namespace, row.name, uid=row.uid, missing_ok=True)
 
 

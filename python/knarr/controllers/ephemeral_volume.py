@@ -67,16 +67,16 @@ def _ensure_claim(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
             },
             "spec": template["spec"],
         }
-        failed = _failure(pod, volume, f"create PVC {name}: {{error}}")
+        failed = _failed_binding_event(pod, volume, f"create PVC {name}: {{error}}")
         plan.writes.append(
             Write("create", PERSISTENT_VOLUME_CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed)
         )
     elif controller_uid(claim.owners) != pod.uid:
         why = f"PVC {pod.namespace}/{name} was not created for pod {pod.namespace}/{pod.name} (pod is not owner)"
-        plan.events.append(_failure(pod, volume, why))
+        plan.events.append(_failed_binding_event(pod, volume, why))
 
 
-def _failure(pod: Pod, volume: Object, why: str) -> Event:
+def _failed_binding_event(pod: Pod, volume: Object, why: str) -> Event:
     regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
     return Event(regarding, "FailedBinding", f"ephemeral volume {volume['name']}: {why}", "Warning")
 

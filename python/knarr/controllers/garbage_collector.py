@@ -42,20 +42,20 @@ class GraphNode(NamedTuple):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the uid of an object that some view has known."""
     plan = Plan()
-    found = _find(views, key)
+    found = _find_by_uid(views, key)
     if found is None:
         for dependent in _dependents(views, key):
             _check_owners(views, plan, dependent, gone=key)
     elif found.row.deleted is None:
         _check_owners(views, plan, found)
     elif _ORPHAN in (found.row.finalizers or []):
-        _orphan(views, plan, found)
+        _orphan_dependents(views, plan, found)
     elif _FOREGROUND in (found.row.finalizers or []):
         _delete_in_foreground(views, plan, found)
     return plan
 
 
-def _find(views: Views, uid: str) -> GraphNode | None:
+def _find_by_uid(views: Views, uid: str) -> GraphNode | None:
     for resource, lens in views.catalog.entries.items():
         row = lens.of_uid(uid)
         if row is not None:
@@ -96,9 +96,9 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             solid.append(owner)
             continue
         if where[0].namespaced and not row.namespace:
-            plan.events.append(_invalid_namespace(found, owner))
+            plan.events.append(_invalid_namespace_event(found, owner))
             return
-        live = _owner(where, row, owner)
+        live = _find_owner(where, row, owner)
         if live is None:
             dangling.append(owner)
             if owner.get("uid") != gone:
@@ -118,7 +118,7 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
         if dropped:
             plan.writes += [*checks, _remove_owners(found, dropped, group)]
         return
-    if waiting and _has_blocking(views, row):
+    if waiting and _has_blocking_dependents(views, row):
         # Its own dependents block it, so it is deleted in the foreground, after them.
         plan.writes += [*checks, _delete(found, "Foreground", group)]
         return
@@ -132,7 +132,7 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
         plan.writes += [*checks, _delete(found, policy, group)]
 
 
-def _invalid_namespace(found: GraphNode, owner: dict[str, Any]) -> Event:
+def _invalid_namespace_event(found: GraphNode, owner: dict[str, Any]) -> Event:
     regarding = reference(found.resource, "", found.row.name, found.row.uid)
     text = f"a cluster-scoped object cannot be owned by {owner.get('kind')} {owner.get('name')}, which is namespaced"
     return Event(regarding, "OwnerRefInvalidNamespace", text, "Warning")
@@ -142,7 +142,7 @@ def _is_discovery_complete(views: Views) -> bool:
     return bool(views.catalog.complete)
 
 
-def _owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any]) -> Meta | None:
+def _find_owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any]) -> Meta | None:
     """The owner, if it exists where the reference says: in the dependent's namespace, or cluster-scoped. An object in
     another namespace does not count, whatever its uid, because a reference cannot name one."""
     resource, lens = where
@@ -150,18 +150,18 @@ def _owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any])
     return live if live is not None and live.uid == owner.get("uid") else None
 
 
-def _has_blocking(views: Views, row: Meta) -> bool:
-    return any(_blocks(dependent.row, row.uid) for dependent in _own_dependents(views, row))
+def _has_blocking_dependents(views: Views, row: Meta) -> bool:
+    return any(_blocks_owner_deletion(dependent.row, row.uid) for dependent in _own_dependents(views, row))
 
 
-def _blocks(dependent: Meta, uid: str) -> bool:
+def _blocks_owner_deletion(dependent: Meta, uid: str) -> bool:
     return any(owner.get("uid") == uid and owner.get("blockOwnerDeletion") for owner in dependent.owners or [])
 
 
 def _delete_in_foreground(views: Views, plan: Plan, found: GraphNode) -> None:
     """Delete the dependents; if none of them blocks, remove the finalizer."""
     dependents = _own_dependents(views, found.row)
-    blocking = [dependent for dependent in dependents if _blocks(dependent.row, found.row.uid)]
+    blocking = [dependent for dependent in dependents if _blocks_owner_deletion(dependent.row, found.row.uid)]
     for dependent in dependents:
         _check_owners(views, plan, dependent)
     if not blocking:
@@ -179,7 +179,7 @@ def _in_cycle(views: Views, uid: str) -> bool:
     while pending:
         owner = pending.pop()
         for _, row in _dependents(views, owner):
-            if not _blocks(row, owner):
+            if not _blocks_owner_deletion(row, owner):
                 continue
             if row.uid == uid:
                 return True
@@ -189,7 +189,7 @@ def _in_cycle(views: Views, uid: str) -> bool:
     return False
 
 
-def _orphan(views: Views, plan: Plan, found: GraphNode) -> None:
+def _orphan_dependents(views: Views, plan: Plan, found: GraphNode) -> None:
     for dependent in _own_dependents(views, found.row):
         plan.writes.append(_remove_owners(dependent, {found.row.uid}, 1))
     if not views.catalog.unlisted:

@@ -27,15 +27,15 @@ from knarr.client.resources import (
 )
 from knarr.codec import Quantity
 from knarr.controllers._autoscaler.custom import Workload, measure
-from knarr.controllers._autoscaler.pace import History, Recommendation, ScaleEvent, step
+from knarr.controllers._autoscaler.pace import History, Recommendation, ScaleEvent, limit_recommendation
 from knarr.controllers._autoscaler.replicas import (
     Decision,
     MetricsError,
     MetricTarget,
     Tolerance,
     Usage,
-    decide,
-    usages,
+    calculate_replicas,
+    usage_by_pod,
 )
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
@@ -110,13 +110,13 @@ class Evaluation:
             }
         after["conditions"] = self.conditions
         plan = Plan(events=self.events)
-        if _normalize(after) != _normalize(before):
+        if _without_empty_fields(after) != _without_empty_fields(before):
             where = (HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, {"status": after})
             plan.writes.append(Write("patch", *where, "status", "merge", uid=self.hpa.uid, group=1, missing_ok=True))
         return plan
 
 
-def _normalize(status: Object) -> Object:
+def _without_empty_fields(status: Object) -> Object:
     return {key: value for key, value in status.items() if value not in (None, [], 0)}
 
 
@@ -157,14 +157,14 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
     elif current < low:
         desired, why = low, "Current number of replicas below Spec.MinReplicas"
     else:
-        found = _measure(views, key, check, scale)
+        found = _propose_replicas(views, key, check, scale)
         metrics = found.statuses
         past = _history(views, key, current, now)
         if found.replicas is None:
             check.warn("FailedComputeMetricsReplicas", found.error)
             return check.plan(current, None, metrics, scaled=False)
         why = f"{found.name} above target" if found.replicas > current else "All metrics below target"
-        paced = step(past, spec, current, found.replicas, now)
+        paced = limit_recommendation(past, spec, current, found.replicas, now)
         check.set("AbleToScale", "True", *paced.able)
         check.set("ScalingLimited", str(paced.limited), *paced.limit)
         desired = paced.replicas
@@ -250,7 +250,7 @@ class Proposal(NamedTuple):
     error: str = ""  # why they are insufficient
 
 
-def _measure(views: Views, key: str, check: Evaluation, scale: Object) -> Proposal:
+def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) -> Proposal:
     hpa, selector = check.hpa, scale["status"].get("selector", "")
     if not selector:
         check.warn("SelectorRequired", "selector is required")
@@ -328,7 +328,7 @@ def _measure_resource(
     what = f"{resource} {'usage' if percent is None else 'utilization'}"
     try:
         usage = _usage(measured, resource, container)
-        found = decide(pods, usage, wanted, current, _tolerance(check.hpa.spec), check.now)
+        found = calculate_replicas(pods, usage, wanted, current, _tolerance(check.hpa.spec), check.now)
     except MetricsError as error:
         where = f"{container} container" if container else f"{resource} resource"
         why = f"failed to get {what}: {error}"
@@ -362,7 +362,7 @@ def _usage(measured: Object | ApiError, resource: str, container: str) -> Mappin
         raise MetricsError(f"{unable}unable to fetch metrics from resource metrics API: {why}")
     if not measured["items"]:
         raise MetricsError(f"{unable}no metrics returned from resource metrics API")
-    return usages(measured["items"], resource, container)
+    return usage_by_pod(measured["items"], resource, container)
 
 
 def _metric_status(resource: str, found: Decision) -> Object:

@@ -44,7 +44,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[Address].get("", address)
     holder = next(iter(views[Service].with_field("spec.clusterIP", address)), None) if _is_address(address) else None
     parent = {"resource": "services", "namespace": holder.namespace, "name": holder.name} if holder else None
-    if found is not None and found.manager == _MANAGER and _normalize(found.parent) != parent:
+    if found is not None and found.manager == _MANAGER and _without_empty_fields(found.parent) != parent:
         plan.writes.append(Write("delete", IP_ADDRESSES, name=address, uid=found.uid, missing_ok=True))
         found = None
     if parent is not None and found is None:
@@ -59,7 +59,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _normalize(parent: dict[str, Any] | None) -> dict[str, Any]:
+def _without_empty_fields(parent: dict[str, Any] | None) -> dict[str, Any]:
     return {key: value for key, value in (parent or {}).items() if value}
 
 

@@ -15,11 +15,18 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
-from knarr.controllers._job.count import Change, FinishCondition, JobState, PodCounts, release, writes
+from knarr.controllers._job.count import (
+    Change,
+    FinishCondition,
+    JobState,
+    PodCounts,
+    accounting_writes,
+    remove_tracking_finalizer,
+)
 from knarr.controllers._job.pods import TRACKING, Job, Outcome, Pod, PodBuilder, PodDetail, deletion_order
 from knarr.controllers._job.restarts import Restarts
-from knarr.controllers._ownership import adoptable, in_same_namespace
-from knarr.controllers._pods import burst
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
@@ -37,7 +44,7 @@ _REREAD_SECONDS: Final = 1.0  # seconds until more pods with restarts are read
 
 
 @dataclass(slots=True)
-class _Memory:
+class _JobMemory:
     """What is known about one Job beyond the views."""
 
     uid: str
@@ -59,9 +66,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if (job.spec or {}).get("completionMode") not in (None, "NonIndexed", "Indexed"):
         words = "Skipped Job sync because completion mode is unknown"
         return Plan(events=[_warning(job, "UnknownCompletionMode", words)])
-    memory: _Memory | None = views.memory.get(key)
+    memory: _JobMemory | None = views.memory.get(key)
     if memory is None or memory.uid != job.uid:
-        memory = views.memory[key] = _Memory(job.uid)
+        memory = views.memory[key] = _JobMemory(job.uid)
     plan.requeue_after = _throttle_delay(memory.rests_until, now)
     if plan.requeue_after is not None:
         return plan
@@ -83,12 +90,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if _is_complete(count, numbers):
             ending = FinishCondition(True, "CompletionsReached", "Reached expected number of succeeded pods")
         elif job.deleted is None:
-            change = _suspension(count)
+            change = _suspension_change(count)
     if plan.writes:
         # Even if a creation or deletion fails, ended pods are counted and a resumed Job starts its deadline.
-        plan.failed = lambda error: writes(count, count.seen(), None, change, 0)
+        plan.failed = lambda error: accounting_writes(count, count.seen(), None, change, 0)
     group = max((write.group for write in plan.writes), default=-1) + 1
-    plan.writes += writes(count, numbers, ending, change, group)
+    plan.writes += accounting_writes(count, numbers, ending, change, group)
     if len(pods) > _SMALL_JOB_PODS and len(plan.writes) < _BURST:
         memory.rests_until = now + timedelta(seconds=len(pods) / _PODS_PER_SECOND)
     return plan
@@ -121,15 +128,15 @@ def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
                     "$deleteFromPrimitiveList/finalizers": [TRACKING],
                 }
             }
-            plan.writes.append(_patch(pod, body))
+            plan.writes.append(_patch_pod(pod, body))
         orphans = (pod for pod in pods.orphans(job.selector, job.namespace) if pod.deleted is None)
-        for pod in adoptable(views, JOBS, job, orphans):
+        for pod in confirm_adoptable(views, JOBS, job, orphans):
             body = {"metadata": {"ownerReferences": [owner], "finalizers": [TRACKING]}}
-            plan.writes.append(_patch(pod, body))
+            plan.writes.append(_patch_pod(pod, body))
     return in_same_namespace(job, pods.controlled_by(job.uid))
 
 
-def _patch(pod: Pod, body: Object) -> Write:
+def _patch_pod(pod: Pod, body: Object) -> Write:
     return Write("patch", PODS, pod.namespace, pod.name, body, patch_type="strategic", uid=pod.uid, missing_ok=True)
 
 
@@ -184,7 +191,7 @@ def _is_complete(count: JobState, numbers: PodCounts) -> bool:
     return numbers.active == 0 and count.successes >= (1 if count.completions is None else count.completions)
 
 
-def _suspension(count: JobState) -> Change:
+def _suspension_change(count: JobState) -> Change:
     if count.spec.get("suspend"):
         return "" if count.job.is_true("Suspended") else "Suspended"
     return "Resumed" if count.job.is_true("Suspended") else ""
@@ -201,10 +208,10 @@ def _scale_pods(count: JobState, plan: Plan, numbers: PodCounts, pause: float) -
         wanted = len(active) if count.successes else parallelism
     else:
         wanted = max(0, min(count.completions - count.successes, parallelism))
-    surplus = _surplus(count, len(active) - wanted)
+    surplus = _surplus_pods(count, len(active) - wanted)
     if surplus:
         if not spec.get("suspend"):
-            surplus = surplus[: _burst(count)]
+            surplus = surplus[: _burst_limit(count)]
         _delete_pods(count, plan, surplus, tracked=False)
         return _subtract_pods(numbers, surplus)
     missing = wanted - len(active) - (numbers.terminating if count.waits_for_termination else 0)
@@ -213,15 +220,15 @@ def _scale_pods(count: JobState, plan: Plan, numbers: PodCounts, pause: float) -
     if pause:
         _requeue(plan, pause)
         return numbers
-    made = _create_pods(count, plan, min(missing, _burst(count), burst(spec.get("template"))))
+    made = _create_pods(count, plan, min(missing, _burst_limit(count), pods_per_plan_max(spec.get("template"))))
     return PodCounts(numbers.active + made, numbers.ready, numbers.terminating)
 
 
-def _burst(count: JobState) -> int:
+def _burst_limit(count: JobState) -> int:
     return max(_BURST, len(count.active), len(count.pods) // _PODS_PER_CREATION)
 
 
-def _surplus(count: JobState, too_many: int) -> list[Pod]:
+def _surplus_pods(count: JobState, too_many: int) -> list[Pod]:
     """The active pods to delete: those whose index is invalid or has another pod, and the surplus."""
     own = {pod.number for pod in count.active if count.valid(pod)}
     doubled = count.indexed and len(own) < len(count.active)
@@ -242,7 +249,7 @@ def _create_pods(count: JobState, plan: Plan, missing: int) -> int:
     regarding = reference(JOBS, job.namespace, job.name, job.uid)
     numbered: list[int | None] = [None] * missing
     if count.indexed:
-        numbered = list(_indexes(count, plan, missing))
+        numbered = list(_indexes_to_start(count, plan, missing))
     maker = PodBuilder(job)
     done = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
     failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
@@ -254,7 +261,7 @@ def _create_pods(count: JobState, plan: Plan, missing: int) -> int:
     return len(numbered)
 
 
-def _indexes(count: JobState, plan: Plan, missing: int) -> list[int]:
+def _indexes_to_start(count: JobState, plan: Plan, missing: int) -> list[int]:
     """The indexes that get a pod now."""
     busy = [
         pod.number
@@ -289,7 +296,7 @@ def _delete_pods(count: JobState, plan: Plan, pods: list[Pod], *, tracked: bool)
     job = count.job
     regarding = reference(JOBS, job.namespace, job.name, job.uid)
     if not tracked:
-        plan.writes += [release(pod.namespace, pod.name, pod.uid, 0) for pod in pods if pod.tracked]
+        plan.writes += [remove_tracking_finalizer(pod.namespace, pod.name, pod.uid, 0) for pod in pods if pod.tracked]
     for pod in pods:
         plan.writes.append(
             Write(

@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers._job.count import release
+from knarr.controllers._job.count import remove_tracking_finalizer
 from knarr.controllers._job.pods import CONTROLLER as CONTROLLER_NAME
 from knarr.controllers._job.pods import TRACKING
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -64,7 +64,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     owners = (find_controller(pod.owners) for pod in batch if pod.deleted is None)
     unseen = {(each["name"], each["uid"]) for each in owners if each and views[JobOutcome].of_uid(each["uid"]) is None}
     plan.writes += [Write("absent", JOBS, namespace, job, uid=uid, missing_ok=True) for job, uid in sorted(unseen)]
-    plan.writes += [release(namespace, pod.name, pod.uid, 1) for pod in batch]
+    plan.writes += [remove_tracking_finalizer(namespace, pod.name, pod.uid, 1) for pod in batch]
     if len(batch) < len(orphans):
         plan.requeue_after = _REQUEUE_SECONDS
     return plan

@@ -94,7 +94,7 @@ def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
     """Plan only the volume's next step, because each write is conditional on its revision and wakes the key again."""
     if volume.annotation(PROVISIONED_BY) != NAME:
         return
-    _remove(views, plan, volume)
+    _remove_released_volume(views, plan, volume)
     if not plan.writes:
         _sync_finalizer(plan, volume)
     if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
@@ -106,7 +106,7 @@ def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
 def _sync_finalizer(plan: Plan, volume: Volume) -> None:
     """Keep the finalizer on a volume whose folder will have to be removed. A volume that is deleted without a claim is
     never released, so its folder stays."""
-    will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_host(volume))
+    will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_volume_host_name(volume))
     if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
         if FINALIZER in (volume.finalizers or ()):
             plan.writes.append(unprotect(PERSISTENT_VOLUMES, volume, FINALIZER))
@@ -119,7 +119,7 @@ def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
     names = set((node.created_volumes or "").split(","))
     for name in sorted(names & {only} if only else names):
         volume = views[Volume].get("", name)
-        if volume is not None and _host(volume) == _host_name(node):
+        if volume is not None and _volume_host_name(volume) == _host_name(node):
             _mark_created(plan, volume)
 
 
@@ -213,7 +213,7 @@ def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
         plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
 
 
-def _remove(views: Views, plan: Plan, volume: Volume) -> None:
+def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
     """Remove a released volume's folder, then the volume, because a deleted volume triggers no retry. The folder is
     skipped if the node is gone, or is a hollow node without a server."""
     if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
@@ -224,7 +224,7 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
     if volume.deleted is not None and not has_finalizer:
         return  # its folder is removed already, or it was deleted in a way that keeps the folder
     regarding = reference(PERSISTENT_VOLUMES, "", volume.name, volume.uid)
-    if not _host(volume):
+    if not _volume_host_name(volume):
         text = f"the volume's path or node affinity is not one that {NAME} creates"
         plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
         return
@@ -271,14 +271,14 @@ def _host_name(node: Node) -> str:
 
 
 def _node_of(views: Views, volume: Volume) -> Node | None:
-    host = _host(volume)
+    host = _volume_host_name(volume)
     named = views[Node].get("", host)
     if named is not None and _host_name(named) == host:
         return named
     return next((node for node in views[Node].all() if _host_name(node) == host), None)
 
 
-def _host(volume: Volume) -> str:
+def _volume_host_name(volume: Volume) -> str:
     """The host name of its node; "" if the volume does not have the form that `_provision` gives it."""
     if not (volume.get("local") or {}).get("path", "").endswith(f"/{volume.name}"):
         return ""

@@ -89,7 +89,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if not empty:
         plan.report.append(f"{sum(len(rows) for _, rows in remaining)} objects remain")
         plan.requeue_after = (
-            _POLL_SECONDS if fresh or len(remaining) == 1 else min(_SLOW_POLL_SECONDS, _age(found, now))
+            _POLL_SECONDS if fresh or len(remaining) == 1 else min(_SLOW_POLL_SECONDS, _poll_delay(found, now))
         )
         return plan
     for resource in views.catalog.unseen:
@@ -135,7 +135,7 @@ def _is_established(row: Definition) -> bool:
     return found is not None and found.get("status") == "True"
 
 
-def _age(found: Namespace, now: datetime) -> float:
+def _poll_delay(found: Namespace, now: datetime) -> float:
     """The delay until the next check: a quarter of the time since deletion, as most namespaces empty within seconds."""
     since = parse_time(found.deleted) if found.deleted else now
     return max(_POLL_SECONDS, (now - since).total_seconds() / 4)

@@ -21,7 +21,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
-from knarr.controllers._node.zones import Zones, rates
+from knarr.controllers._node.zones import Zones, rates_from_settings
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -123,7 +123,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     state = _ready_status(node)
     left = _grace_left(views, node, seen, key, now)
-    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace(views) * _CHECK_FRACTION)
+    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
         plan.writes.append(_mark_unknown(node, now))
@@ -131,7 +131,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
     wait = _eviction_delay(views, node, now) if unhealthy else 0.0
     patch: Object = {}
-    if (taints := _taints(node, now, leave=wait == 0)) is not None:
+    if (taints := _desired_taints(node, now, leave=wait == 0)) is not None:
         patch["spec"] = {"taints": taints}
     if labels := _beta_labels(node):
         patch["metadata"] = {"labels": labels}
@@ -168,7 +168,7 @@ def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
         states = (
             (_zone(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
         )
-        zones.refresh(states, rates(views.settings), now)
+        zones.refresh(states, rates_from_settings(views.settings), now)
     if zones.stopped:
         return float("inf")
     told = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
@@ -186,7 +186,7 @@ def _ready_status(node: Node) -> str | None:
     return (condition(node.conditions, "Ready") or {}).get("status")
 
 
-def _grace(views: Views) -> float:
+def _grace_seconds(views: Views) -> float:
     return float(views.settings.get("node_grace_seconds", _GRACE))
 
 
@@ -203,7 +203,7 @@ def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str,
     else:
         at = before.at if before.signs == signs else _heartbeat_time(before, renewed, now)
     seen[key] = NodeHealth(node.uid, signs, at, now)
-    grace = _grace(views) if ready else _STARTUP_GRACE
+    grace = _grace_seconds(views) if ready else _STARTUP_GRACE
     return grace - (now - at).total_seconds()
 
 
@@ -243,7 +243,7 @@ def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
     return after
 
 
-def _taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
+def _desired_taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
     """The node's desired taints, or None if it already has them. Taints set by others are kept.
     leave: evict the pods if the node is not ready."""
     wanted: dict[tuple[str, str], Object] = {}

@@ -22,7 +22,7 @@ from typing import Final, Literal
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
-from knarr.controllers._storage.matching import NO_PROVISIONER, Matcher, mismatch, modes_differ
+from knarr.controllers._storage.matching import NO_PROVISIONER, Matcher, mismatch_reason, modes_differ
 from knarr.controllers._storage.rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -39,7 +39,7 @@ from knarr.controllers._storage.rows import (
     patch_volume,
     require_claim_gone,
     require_claim_unchanged,
-    volumes_naming,
+    volumes_with_claim_ref,
 )
 from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
@@ -79,7 +79,7 @@ class _Binder:
     def claim_changed(self, namespace: str, name: str) -> None:
         if (claim := self._views[Claim].get(namespace, name)) is not None:
             self._sync_claim(claim)
-        for volume in volumes_naming(self._views, namespace, name):
+        for volume in volumes_with_claim_ref(self._views, namespace, name):
             self._sync_volume(volume)
 
     def volume_changed(self, name: str) -> None:
@@ -89,17 +89,17 @@ class _Binder:
         if named is not None and not named.volume_name:
             related.append(named)
         # If its claimRef was cleared, a volume returns to the claim that was bound to it.
-        for claim in sorted(related, key=lambda claim: (claim.phase != "Bound", _age(claim))):
+        for claim in sorted(related, key=lambda claim: (claim.phase != "Bound", _age_sort_key(claim))):
             self._sync_claim(claim)
         if volume is not None:
             self._sync_volume(volume)
             if volume.is_free and volume.phase == "Available":
-                self._offer(volume)
+                self._offer_to_pending_claims(volume)
 
-    def _offer(self, volume: Volume) -> None:
+    def _offer_to_pending_claims(self, volume: Volume) -> None:
         """Binds the claims that would accept a free volume, oldest first, until one takes it. A claim that prefers
         another volume gets that one now. If it waited for that volume's key, and lost it, nothing would wake it."""
-        for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age):
+        for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age_sort_key):
             if volume.name in self._taken:
                 return
             is_waiting = not claim.volume_name and not claim.has(BIND_COMPLETED)
@@ -150,7 +150,7 @@ class _Binder:
                 self.plan.report.append(f"the server has not confirmed the state of volume {name}")
                 self.plan.requeue_after = _RETRY_SECONDS
                 return
-        write = _claim_status(claim, {"phase": "Lost", **_WITHOUT_VOLUME})
+        write = _claim_status_patch(claim, {"phase": "Lost", **_WITHOUT_VOLUME})
         self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
 
     def _sync_prebound(self, claim: Claim) -> None:
@@ -162,7 +162,7 @@ class _Binder:
         elif not (volume.is_free or volume.is_for(claim)):
             text = f'volume "{volume.name}" already bound to a different claim.'
             self._keep_pending(claim, _event(claim, "FailedBinding", text, "Warning"))
-        elif volume.is_free and (why := mismatch(volume, claim)):
+        elif volume.is_free and (why := mismatch_reason(volume, claim)):
             text = f'Cannot bind to requested volume "{volume.name}": {why}'
             self._keep_pending(claim, _event(claim, "VolumeMismatch", text, "Warning"))
         elif volume.name not in self._taken and _may_bind(claim, volume):
@@ -201,7 +201,7 @@ class _Binder:
     def _keep_pending(self, claim: Claim, *events: Event) -> None:
         self.plan.events += events
         if claim.phase != "Pending" or claim.capacity or claim.access_modes or claim.attributes_class:
-            self.plan.writes.append(_claim_status(claim, {"phase": "Pending", **_WITHOUT_VOLUME}))
+            self.plan.writes.append(_claim_status_patch(claim, {"phase": "Pending", **_WITHOUT_VOLUME}))
 
     def _bind(self, claim: Claim, volume: Volume) -> None:
         """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. A second
@@ -221,7 +221,7 @@ class _Binder:
             writes += [require_claim_unchanged(claim), patch_volume(volume, body, group=1)]
         if volume.phase != "Bound":
             writes.append(
-                replace(self._phase(volume, "Bound"), group=2, revision=0 if is_taken_now else volume.revision)
+                replace(self._phase_patch(volume, "Bound"), group=2, revision=0 if is_taken_now else volume.revision)
             )
         is_completed_now = not claim.has(BIND_COMPLETED)
         if is_completed_now:
@@ -230,7 +230,7 @@ class _Binder:
             writes.append(patch_claim(claim, body, group=3))
         if status := _status_changes(claim, volume):
             revision = 0 if is_completed_now else claim.revision
-            writes.append(replace(_claim_status(claim, status), group=4, revision=revision))
+            writes.append(replace(_claim_status_patch(claim, status), group=4, revision=revision))
         elif amount(claim.requests, "storage") > amount(volume.get("capacity"), "storage"):
             text = "waiting for an external controller to expand this PVC"
             self.plan.events.append(_event(claim, "ExternalExpanding", text))
@@ -242,12 +242,12 @@ class _Binder:
         claim = self._views[Claim].get(*volume.claim_key)
         if not volume.claim_uid:
             if volume.phase != "Available":
-                self.plan.writes.append(self._phase(volume, "Available"))
+                self.plan.writes.append(self._phase_patch(volume, "Available"))
         elif claim is None or claim.uid != volume.claim_uid:
             self._release(volume, require_claim_gone(volume))
         elif not claim.volume_name:
             if modes_differ(volume, claim):
-                self.plan.events += _mode_events(claim, volume)
+                self.plan.events += _mode_mismatch_events(claim, volume)
         elif claim.volume_name != volume.name:
             self._unbind(volume)
 
@@ -265,11 +265,11 @@ class _Binder:
 
     def _release(self, volume: Volume, *checks: Write) -> None:
         if volume.phase not in ("Released", "Failed"):
-            self.plan.writes += [*checks, replace(self._phase(volume, "Released"), group=1)]
+            self.plan.writes += [*checks, replace(self._phase_patch(volume, "Released"), group=1)]
         elif volume.phase == "Released" and (failure := _reclaim_failure(volume)) is not None:
-            self.plan.writes.append(replace(self._phase(volume, "Failed", failure.message), on_success=failure))
+            self.plan.writes.append(replace(self._phase_patch(volume, "Failed", failure.message), on_success=failure))
 
-    def _phase(self, volume: Volume, phase: str, message: str | None = None) -> Write:
+    def _phase_patch(self, volume: Volume, phase: str, message: str | None = None) -> Write:
         status = {"phase": phase, "message": message, "lastPhaseTransitionTime": format_time(self._now)}
         return replace(patch_volume(volume, {"status": status}), subresource="status")
 
@@ -279,7 +279,7 @@ def _may_bind(claim: Claim, volume: Volume) -> bool:
     return claim.deleted is None or volume.claim_uid == claim.uid
 
 
-def _age(claim: Claim) -> tuple[str, str]:
+def _age_sort_key(claim: Claim) -> tuple[str, str]:
     return claim.created or "", claim.uid
 
 
@@ -326,7 +326,7 @@ def _reclaim_failure(volume: Volume) -> Event | None:
     return None
 
 
-def _mode_events(claim: Claim, volume: Volume) -> list[Event]:
+def _mode_mismatch_events(claim: Claim, volume: Volume) -> list[Event]:
     text = "Cannot bind PersistentVolume{} to requested PersistentVolumeClaim{} due to incompatible volumeMode."
     return [
         _event(volume, "VolumeMismatch", text.format("", f' "{claim.name}"'), "Warning"),
@@ -339,7 +339,7 @@ def _event(row: Claim | Volume, reason: str, text: str, kind: Literal["Normal", 
     return Event(reference(resource, row.namespace, row.name, row.uid), reason, text, kind)
 
 
-def _claim_status(claim: Claim, status: Object) -> Write:
+def _claim_status_patch(claim: Claim, status: Object) -> Write:
     return replace(patch_claim(claim, {"status": status}), subresource="status")
 
 

@@ -69,20 +69,20 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
     for name in _deleted_nodes(views, plan, sorted(gone), now):
         for pod in pods.with_field(_NODE, name):
-            plan.writes += _end(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
+            plan.writes += _fail_and_delete(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
     for pod in (pod for time in sorted(pods.field_values(_DELETED)) for pod in pods.with_field(_DELETED, time)):
         node = nodes.get("", pod.node or "")
         if not pod.node or (node is not None and node.out_of_service):
-            plan.writes += _end(pod, None)
+            plan.writes += _fail_and_delete(pod, None)
     phases = pods.field_values(_PHASE)
     if 0 < limit < sum(phases.get(phase, 0) for phase in _ENDED):
         ended = (pod for phase in _ENDED for pod in pods.with_field(_PHASE, phase))
         finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
-        plan.writes += map(_delete, _surplus(finished, limit))
+        plan.writes += map(_delete, _surplus_pods(finished, limit))
     return plan
 
 
-def _surplus(finished: list[Pod], limit: int) -> list[Pod]:
+def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
     """The pods beyond the limit. Deleting them cuts the largest namespaces to the same size."""
     finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace), reverse=True)
     ranks: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
@@ -100,7 +100,7 @@ def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) ->
     return [name for name, response in zip(due, responses, strict=True) if isinstance(response, NotFound)]
 
 
-def _end(pod: Pod, reason: Object | None) -> list[Write]:
+def _fail_and_delete(pod: Pod, reason: Object | None) -> list[Write]:
     """Mark the pod Failed, so that its owner counts it correctly. Then delete it without a grace period, because no
     kubelet will stop it."""
     writes = []

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.resources import PERSISTENT_VOLUMES
-from knarr.controllers._storage.protection import is_held, protect, unprotect
+from knarr.controllers._storage.protection import awaits_finalizer, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
@@ -31,7 +31,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     volume = views[Volume].get(*split(key))
     if volume is None:
         return Plan()
-    if is_held(volume, FINALIZER) and volume.phase != "Bound":
+    if awaits_finalizer(volume, FINALIZER) and volume.phase != "Bound":
         return Plan([unprotect(PERSISTENT_VOLUMES, volume, FINALIZER)])
     return Plan(protect(PERSISTENT_VOLUMES, volume, FINALIZER))
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
-from knarr.controllers._storage.protection import is_held, protect, unprotect
+from knarr.controllers._storage.protection import awaits_finalizer, protect, unprotect
 from knarr.controllers._storage.rows import controller_uid
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
@@ -45,26 +45,26 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
-    dying = [claim for claim in claims if is_held(claim, FINALIZER)]
-    unused = _unused(dying, views[Pod].in_namespace(namespace)) if dying else []
+    dying = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
+    unused = _unused_claims(dying, views[Pod].in_namespace(namespace)) if dying else []
     if not unused:
         return Plan(writes)
     # Confirm with the server: the view may lack a new pod, and deleting the claim may delete its data.
     (pods,) = views.ask(Question(PODS.path(namespace)))
     if isinstance(pods, ApiError):
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
-    unused = _unused(unused, [_row(pod) for pod in pods["items"]])
+    unused = _unused_claims(unused, [_pod_row(pod) for pod in pods["items"]])
     writes += [unprotect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
     return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(dying) else None)
 
 
-def _row(pod: Object) -> Pod:
+def _pod_row(pod: Object) -> Pod:
     metadata, spec = pod["metadata"], pod["spec"]
     identity = (metadata["namespace"], metadata["name"], metadata["uid"], 0)
     return Pod(*identity, spec.get("nodeName"), spec.get("volumes"), metadata.get("deletionGracePeriodSeconds"))
 
 
-def _unused(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
+def _unused_claims(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
     """The claims that no scheduled pod uses. An unscheduled pod gets no node while its claim is being deleted."""
     named, ephemeral = set(), set()
     for pod in pods:

@@ -105,7 +105,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if service is None or not service.is_managed:
         views.memory.pop(key, None)
         if service is not None and service.type != "LoadBalancer" and service.ingress:
-            plan.writes.append(_status(service, []))
+            plan.writes.append(_status_write(service, []))
         return plan
     nodes = [n for n in views[Node].all() if n.ready == "True" and _EXCLUDED not in (n.labels or {}) and n.address]
     nodes, why = _usable_nodes(views, service, nodes)
@@ -124,7 +124,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if addresses != [entry.get("ip") for entry in service.ingress or ()] or (
         addresses and service.held != service.wanted
     ):
-        plan.writes.append(_status(service, addresses))
+        plan.writes.append(_status_write(service, addresses))
     return plan
 
 
@@ -154,12 +154,14 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
         if other.is_managed:
             theirs = other.held
             shared = wanted & (other.wanted | theirs)
-            lost.update(port for port in shared if _rank(other, port in theirs) < _rank(service, port in held))
+            lost.update(
+                port for port in shared if _port_priority(other, port in theirs) < _port_priority(service, port in held)
+            )
         if lost:
             yield min(lost), f"{other.namespace}/{other.name}"
 
 
-def _rank(service: Service, holds_port: bool) -> tuple[bool, str, str, str]:
+def _port_priority(service: Service, holds_port: bool) -> tuple[bool, str, str, str]:
     return not holds_port, service.created or "", service.namespace, service.name
 
 
@@ -182,7 +184,7 @@ def _reference(service: Service) -> Object:
     return reference(SERVICES, service.namespace, service.name, service.uid)
 
 
-def _status(service: Service, addresses: list[str]) -> Write:
+def _status_write(service: Service, addresses: list[str]) -> Write:
     ports = [{"port": port, "protocol": protocol} for protocol, port in sorted(service.wanted)]
     ingress = [{"ip": address, "ipMode": "VIP", "ports": ports} for address in addresses]
     done = Event(_reference(service), "EnsuredLoadBalancer", "Ensured load balancer")

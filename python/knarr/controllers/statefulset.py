@@ -20,8 +20,8 @@ from typing import Any, Final, Literal
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers import _revisions
-from knarr.controllers._ownership import adoptable, in_same_namespace
-from knarr.controllers._pods import available_in, burst
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import pods_per_plan_max, seconds_until_available
 from knarr.controllers._revisions import LatestRevision
 from knarr.controllers._statefulset import claims
 from knarr.controllers._statefulset.claims import Claim
@@ -47,7 +47,7 @@ _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the stat
 
 
 @dataclass(slots=True)
-class _Work:
+class _ReconcileState:
     """The state of one reconcile."""
 
     views: Views
@@ -63,7 +63,7 @@ class _Work:
     room: int = 0  # how many more pods the plan may create
 
     def wait(self, pod: Pod) -> float | None:
-        return available_in(pod.ready, pod.ready_since, self.found.min_ready, self.now)
+        return seconds_until_available(pod.ready, pod.ready_since, self.found.min_ready, self.now)
 
     def unavailable(self, member: Member) -> bool:
         pod = member.pod
@@ -113,7 +113,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if (warning := claims.limit_warning(found)) is not None:
         return Plan(events=[warning])
-    work = _Work(views, plan, found, now)
+    work = _ReconcileState(views, plan, found, now)
     pods = _claim_pods(work)
     if found.deleted is not None:
         status = found.status or {}
@@ -121,14 +121,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         work.kept, work.beyond = members(found, pods, current, update)
         _write_status(work, current, LatestRevision(update, "", int(status.get("collisionCount") or 0)))
         return plan
-    revisions = _revisions.history(views, plan, STATEFUL_SETS, found)
-    newest = _revisions.newest(views, plan, STATEFUL_SETS, found, revisions, _HASH)
+    revisions = _revisions.claim_revisions(views, plan, STATEFUL_SETS, found)
+    newest = _revisions.ensure_latest_revision(views, plan, STATEFUL_SETS, found, revisions, _HASH)
     work.templates = {row.name: row.template for row in revisions} | {newest.name: found.given("template")}
     current = (found.status or {}).get("currentRevision") or ""
     if not work.templates.get(current):
         current = newest.name
     work.kept, work.beyond = members(found, pods, current, newest.name)
-    work.room = min(burst(work.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name})
+    work.room = min(
+        pods_per_plan_max(work.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name}
+    )
     _protect_claims(work)
     if _ensure_pods(work) and _scale_down(work):
         _rolling_update(work, newest.name)
@@ -139,7 +141,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _claim_pods(work: _Work) -> list[Pod]:
+def _claim_pods(work: _ReconcileState) -> list[Pod]:
     """The set's pods: those with its labels and a matching name. Others are released."""
     found, lens = work.found, work.views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
@@ -152,13 +154,13 @@ def _claim_pods(work: _Work) -> list[Pod]:
     if found.deleted is None:
         orphans = lens.orphans(found.selector, found.namespace)
         fitting = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod.name) is not None)
-        for pod in adoptable(work.views, STATEFUL_SETS, found, fitting):
+        for pod in confirm_adoptable(work.views, STATEFUL_SETS, found, fitting):
             work.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
             pods.append(pod)
     return pods
 
 
-def _protect_claims(work: _Work) -> None:
+def _protect_claims(work: _ReconcileState) -> None:
     """Claims that are to be retained lose their owners at once, whichever pod an ordered set is waiting for."""
     views, found = work.views, work.found
     if not found.claims:
@@ -170,7 +172,7 @@ def _protect_claims(work: _Work) -> None:
             work.owners[member.name] = claims.remove_stale_owners(views, found, member, beyond, _FIRST)
 
 
-def _ensure_pods(work: _Work) -> bool:
+def _ensure_pods(work: _ReconcileState) -> bool:
     """Create or update the wanted pods; False: an ordered set waits for one of them, or some are left for later."""
     found = work.found
     missing: list[Member] = []
@@ -189,13 +191,13 @@ def _ensure_pods(work: _Work) -> bool:
                 continue
             work.plan.report.append(f"waiting for {member.name} to be available")
         if found.ordered:
-            _create(work, missing)
+            _create_pods(work, missing)
             return False
-    _create(work, missing)
+    _create_pods(work, missing)
     return len(missing) <= work.room
 
 
-def _may_create(work: _Work, member: Member) -> bool:
+def _may_create(work: _ReconcileState, member: Member) -> bool:
     claim = claims.find_terminating(work.views, work.found, member)
     if claim is None:
         return True
@@ -208,7 +210,7 @@ def _may_create(work: _Work, member: Member) -> bool:
     return False
 
 
-def _repair_pod(work: _Work, member: Member, pod: Pod) -> None:
+def _repair_pod(work: _ReconcileState, member: Member, pod: Pod) -> None:
     """Repairs of a wanted pod: its claims, their owners, the labels with its ordinal."""
     if pod.phase == "Pending" and work.room and (new := claims.create_missing(work.views, work.found, member, _FIRST)):
         work.plan.writes += new
@@ -220,7 +222,7 @@ def _repair_pod(work: _Work, member: Member, pod: Pod) -> None:
         work.write("patch", member, _FIRST, {"metadata": {"labels": identity_labels(member)}})
 
 
-def _apply_retention(work: _Work, member: Member, *, beyond: bool) -> None:
+def _apply_retention(work: _ReconcileState, member: Member, *, beyond: bool) -> None:
     """Applies the retention policy to a member's claims. A conflict is not reported again while the pod runs."""
     views, found = work.views, work.found
     if not found.claims:
@@ -229,10 +231,10 @@ def _apply_retention(work: _Work, member: Member, *, beyond: bool) -> None:
     if writes:
         claims.confirm_unchanged(views, found)
     if writes or member.pod is None or member.pod.phase == "Pending":
-        work.plan.events += claims.conflicts(views, found, member)
+        work.plan.events += claims.conflict_warnings(views, found, member)
 
 
-def _create(work: _Work, missing: Sequence[Member]) -> None:
+def _create_pods(work: _ReconcileState, missing: Sequence[Member]) -> None:
     """Create pods in growing batches, each after its claims. A failure ends the plan, so a pod goes last if its name is
     taken or a quota may refuse its claims."""
     views, found = work.views, work.found
@@ -252,7 +254,7 @@ def _create(work: _Work, missing: Sequence[Member]) -> None:
         work.group += 1
 
 
-def _scale_down(work: _Work) -> bool:
+def _scale_down(work: _ReconcileState) -> bool:
     """Delete pods beyond the last ordinal; False: an ordered set waits for one of them."""
     found = work.found
     for member in work.beyond:
@@ -272,7 +274,7 @@ def _scale_down(work: _Work) -> bool:
     return True
 
 
-def _rolling_update(work: _Work, update: str) -> None:
+def _rolling_update(work: _ReconcileState, update: str) -> None:
     """Delete the last pod with an old template; the next reconcile creates it again."""
     found = work.found
     if not found.rolling or len(work.kept) < found.replicas:
@@ -290,7 +292,7 @@ def _rolling_update(work: _Work, update: str) -> None:
             return
 
 
-def _write_status(work: _Work, current: str, newest: LatestRevision) -> None:
+def _write_status(work: _ReconcileState, current: str, newest: LatestRevision) -> None:
     """Plan the status write. current: the revision before the running update, if there is one."""
     found, before = work.found, work.found.status or {}
     pods = [(member, member.pod) for member in (*work.kept, *work.beyond) if member.pod is not None]

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES
-from knarr.controllers._storage.protection import is_held, protect, unprotect
+from knarr.controllers._storage.protection import awaits_finalizer, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
@@ -54,7 +54,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[AttributesClass].get(*split(key))
     if found is None:
         return Plan()
-    if is_held(found, FINALIZER) and not _is_used(views, found.name):
+    if awaits_finalizer(found, FINALIZER) and not _is_used(views, found.name):
         return Plan([unprotect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER)])
     return Plan(protect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER))
 

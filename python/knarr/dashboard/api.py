@@ -27,19 +27,19 @@ _STATUS_TIMEOUT_SECONDS: Final = 15.0
 Query = Mapping[str, str]
 
 
-def _namespace(query: Query) -> str:
+def _namespace_param(query: Query) -> str:
     """The requested namespace, or "" for all namespaces."""
     return path_segment("namespace", query["namespace"]) if query.get("namespace") else ""
 
 
-def _number(query: Query, name: str, default: int) -> int:
+def _int_param(query: Query, name: str, default: int) -> int:
     text = query.get(name, str(default))
     if not (text.isascii() and text.isdecimal() and len(text) < 10):
         raise InputError(f"{name} must be a number that is not negative, not {text!r}")
     return int(text)
 
 
-def _flag(query: Query, name: str) -> bool:
+def _bool_param(query: Query, name: str) -> bool:
     return query.get(name) == "true"
 
 
@@ -49,20 +49,20 @@ class Api:
         self._kinds = Kinds(http)
         self._sources = Sources()
         self.documents: dict[str, Callable[[Query], Awaitable[object]]] = {
-            "cluster": self._cluster,
+            "cluster": self._cluster_info,
             "kinds": self._list_kinds,
             "overview": self._overview,
             "problems": self._problems,
             "table": self._table,
             "object": self._object,
-            "why": self._why,
+            "why": self._diagnose_object,
         }
         self.streams: dict[str, Callable[[Query], logs.Batches]] = {"logs": self._logs, "search": self._search}
 
     async def close(self) -> None:
         await self._sources.close()
 
-    async def _cluster(self, query: Query) -> Object:
+    async def _cluster_info(self, query: Query) -> Object:
         """Check that the server responds, and return its address. The page shows a banner while this fails."""
         await self._http.request("GET", "/version", timeout_seconds=_STATUS_TIMEOUT_SECONDS)
         return {"server": self._http.connection.servers[0], "namespace": self._http.connection.namespace}
@@ -84,7 +84,7 @@ class Api:
         return (await self._sources.get("overview", lambda: Overview(self._http), _OVERVIEW_IDLE_SECONDS)).to_json()
 
     async def _problems(self, query: Query) -> Object:
-        namespace = _namespace(query)
+        namespace = _namespace_param(query)
 
         async def fetch() -> Object:
             report = (await diagnose_all(self._http, namespace)).to_dict()
@@ -94,8 +94,8 @@ class Api:
             await self._sources.get(("problems", namespace), lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS))
         ).to_json()
 
-    async def _why(self, query: Query) -> Object:
-        kind, namespace, name = await self._subject(query)
+    async def _diagnose_object(self, query: Query) -> Object:
+        kind, namespace, name = await self._requested_object(query)
 
         async def fetch() -> Object:
             return (await diagnose(self._http, kind.resource, name, namespace)).to_dict()
@@ -106,27 +106,29 @@ class Api:
         ).to_json()
 
     async def _table(self, query: Query) -> Object:
-        offset, count = _number(query, "offset", 0), min(_number(query, "count", ROWS_MAX), ROWS_MAX)
-        ordering = Ordering(tuple(query.get("filter", "").split()), query.get("sort", ""), _flag(query, "descending"))
+        offset, count = _int_param(query, "offset", 0), min(_int_param(query, "count", ROWS_MAX), ROWS_MAX)
+        ordering = Ordering(
+            tuple(query.get("filter", "").split()), query.get("sort", ""), _bool_param(query, "descending")
+        )
         kind = await self._kinds.find(query.get("resource", ""))
         selection = (
-            _namespace(query) if kind.resource.namespaced else "",
+            _namespace_param(query) if kind.resource.namespaced else "",
             query.get("labels", ""),
             query.get("fields", ""),
         )
         table = await self._sources.get((kind.resource, *selection), lambda: Table(self._http, kind, *selection))
         return table.window(ordering, offset, count)
 
-    async def _subject(self, query: Query) -> tuple[Served, str, str]:
+    async def _requested_object(self, query: Query) -> tuple[Served, str, str]:
         kind = await self._kinds.find(query.get("resource", ""))
         namespace = path_segment("namespace", query.get("namespace", "")) if kind.resource.namespaced else ""
         return kind, namespace, path_segment("name", query.get("name", ""))
 
     async def _object(self, query: Query) -> Object:
-        kind, namespace, name = await self._subject(query)
+        kind, namespace, name = await self._requested_object(query)
         item = await self._http.get(kind.resource, name, namespace)
         owners = await objects.owners(self._http, self._kinds, item)
-        return objects.details(kind.resource, item, _flag(query, "reveal")) | {"owners": owners}
+        return objects.details(kind.resource, item, _bool_param(query, "reveal")) | {"owners": owners}
 
     def _logs(self, query: Query) -> logs.Batches:
         return logs.container_logs(
@@ -134,20 +136,20 @@ class Api:
             path_segment("namespace", query.get("namespace", "")),
             path_segment("name", query.get("name", "")),
             query.get("container", ""),
-            previous=_flag(query, "previous"),
-            follow=_flag(query, "follow"),
+            previous=_bool_param(query, "previous"),
+            follow=_bool_param(query, "follow"),
         )
 
     def _search(self, query: Query) -> logs.Batches:
         search = LogQuery(
-            namespace=_namespace(query),
+            namespace=_namespace_param(query),
             label_selector=query.get("labels", ""),
             workload=query.get("workload", ""),
             node=query.get("node", ""),
-            system=_flag(query, "system"),
+            system=_bool_param(query, "system"),
             grep=query.get("grep", ""),
             since=nanoseconds("since", query.get("since") or None),
             tail=logs.TAIL_LINES,
-            follow=_flag(query, "follow"),
+            follow=_bool_param(query, "follow"),
         )
         return logs.search_logs(self._http, search)

@@ -18,15 +18,15 @@ LINE_BYTES_MAX: Final = 4096
 Batches = AsyncGenerator[list[Object], None]
 
 
-def _message(data: bytes) -> str:
+def _decode_message(data: bytes) -> str:
     return data[:LINE_BYTES_MAX].decode(errors="replace") + (" [truncated]" if len(data) > LINE_BYTES_MAX else "")
 
 
 def _container_line(line: bytes) -> Object:
     time, _, message = line.partition(b" ")
     if time[:4].isdigit():
-        return {"time": time.decode(errors="replace"), "message": _message(message)}
-    return {"time": "", "message": _message(line)}  # a message of the kubelet
+        return {"time": time.decode(errors="replace"), "message": _decode_message(message)}
+    return {"time": "", "message": _decode_message(line)}  # a message of the kubelet
 
 
 async def container_logs(
@@ -45,7 +45,7 @@ async def container_logs(
 
 def _stored_line(line: LogLine) -> Object:
     source = {name: getattr(line, name) for name in ("node", "namespace", "pod", "container", "component")}
-    return {"time": line.timestamp, "message": _message(line.data)} | source
+    return {"time": line.timestamp, "message": _decode_message(line.data)} | source
 
 
 async def search_logs(http: HttpClient, query: LogQuery) -> Batches:

@@ -41,7 +41,7 @@ def details(resource: Resource, item: Object, reveal: bool) -> Object:
     return {
         "metadata": metadata,
         "yaml": yaml_dump(item | {"metadata": metadata}),
-        "conditions": [_condition(each) for each in conditions if isinstance(each, dict)]
+        "conditions": [_stringify_condition(each) for each in conditions if isinstance(each, dict)]
         if isinstance(conditions, list)
         else [],
         "secret": item.get("data") or {} if is_secret(resource) else None,
@@ -53,7 +53,7 @@ def details(resource: Resource, item: Object, reveal: bool) -> Object:
     }
 
 
-def _condition(condition: Object) -> Object:
+def _stringify_condition(condition: Object) -> Object:
     """Convert a condition's fields to strings, because a custom resource may put any type there."""
     return {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from knarr._core import View, WatchStatus
-from knarr.client.errors import Forbidden, NotFound, of_status
+from knarr.client.errors import Forbidden, NotFound, error_from_status
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODE_METRICS, NODES, PODS
@@ -68,7 +68,7 @@ class _Projection:
         try:
             return self._view.chunk(body)
         except WatchStatus as status:
-            raise of_status(json.loads(status.args[0])) from None
+            raise error_from_status(json.loads(status.args[0])) from None
 
     def rows(self) -> list[Any]:
         return self._lens.all()
@@ -107,7 +107,7 @@ def pod_state(phase: str | None, ready: str | None) -> str:
     return "NotReady" if phase == "Running" and ready != "True" else phase or "Pending"
 
 
-def _amount(resources: Object | None, name: str) -> float:
+def _resource_amount(resources: Object | None, name: str) -> float:
     return float(quantity((resources or {}).get(name, 0)))
 
 
@@ -138,7 +138,10 @@ class Overview:
     async def _read_usage(self) -> Usage:
         items = (await self._http.list(NODE_METRICS))["items"]
         usage = {
-            each["metadata"]["name"]: (_amount(each["usage"], "cpu"), _amount(each["usage"], "memory"))
+            each["metadata"]["name"]: (
+                _resource_amount(each["usage"], "cpu"),
+                _resource_amount(each["usage"], "memory"),
+            )
             for each in items
         }
         if usage:
@@ -165,7 +168,7 @@ class Overview:
         cores = memory = 0.0
         rows = sorted(self._nodes.rows(), key=lambda row: (len(row[1]), row[1]))  # node-2 before node-10
         for _, name, _, _, allocatable, unschedulable, ready, *warnings in rows:
-            node_cores, node_memory = _amount(allocatable, "cpu"), _amount(allocatable, "memory")
+            node_cores, node_memory = _resource_amount(allocatable, "cpu"), _resource_amount(allocatable, "memory")
             cores, memory = cores + node_cores, memory + node_memory
             used_cores, used_memory = usage.get(name, (None, None))
             used_slots = active[name] if self._pod_mirror.complete else None
@@ -173,6 +176,6 @@ class Overview:
             nodes["states"].append(node_state(unschedulable, ready, warnings))
             nodes["cpu"].append(_percent(used_cores, node_cores))
             nodes["memory"].append(_percent(used_memory, node_memory))
-            nodes["pods"].append(_percent(used_slots, _amount(allocatable, "pods")))
+            nodes["pods"].append(_percent(used_slots, _resource_amount(allocatable, "pods")))
         phases = Counter(phase for _, phase in pods)
         return {"nodes": nodes, "phases": phases, "allocatable": {"cores": cores, "bytes": memory}}

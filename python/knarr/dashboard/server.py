@@ -48,7 +48,7 @@ _HEADERS: Final = {
 }
 
 
-def _error(status: int, message: str, code: int | None = None) -> web.Response:
+def _error_response(status: int, message: str, code: int | None = None) -> web.Response:
     """An error response. code: that of the API server's response, or 0 if there was none."""
     body = {"code": status if code is None else code, "message": message}
     return web.json_response(body, status=status, headers=_HEADERS)
@@ -57,18 +57,18 @@ def _error(status: int, message: str, code: int | None = None) -> web.Response:
 async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamResponse:
     host = request.headers.get("Host", "")
     if not _HOST.fullmatch(host):
-        return _error(403, f"the host must be {ADDRESS} or localhost")
+        return _error_response(403, f"the host must be {ADDRESS} or localhost")
     if request.headers.get("Origin", f"http://{host}") != f"http://{host}":
-        return _error(403, "requests from other origins are rejected")
+        return _error_response(403, "requests from other origins are rejected")
     if request.method != "GET":
-        return _error(405, "the dashboard is read-only")
+        return _error_response(405, "the dashboard is read-only")
     if request.path in _FILES:
         name, content_type = _FILES[request.path]
         body = (_STATIC / name).read_bytes()
         return web.Response(body=body, content_type=content_type, charset="utf-8", headers=_HEADERS)
     given = request.headers.get("Authorization", "").encode(errors="replace")
     if not hmac.compare_digest(given, f"Bearer {token}".encode()):
-        return _error(401, "the token is missing or wrong")
+        return _error_response(401, "the token is missing or wrong")
     route = request.path.removeprefix("/data/")
     try:
         if route in api.documents:
@@ -76,10 +76,10 @@ async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamR
         if route in api.streams:
             return await _stream(request, api.streams[route](request.query))
     except InputError as error:
-        return _error(400, str(error))
+        return _error_response(400, str(error))
     except ApiError as error:
-        return _error(502, str(error), error.code)
-    return _error(404, "there is no such route")
+        return _error_response(502, str(error), error.code)
+    return _error_response(404, "there is no such route")
 
 
 async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamResponse:
@@ -104,7 +104,7 @@ async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamRespo
     return response
 
 
-def _disconnect(server: web.Server) -> None:
+def _abort_connections(server: web.Server) -> None:
     """Abort all connections to cancel their handlers. A shutdown would wait forever for one that follows logs."""
     for connection in server.connections:
         if connection.transport is not None:
@@ -121,7 +121,7 @@ async def serve(http: HttpClient, port: int) -> AsyncIterator[str]:
         stack.push_async_callback(api.close)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
-        stack.callback(_disconnect, server)
+        stack.callback(_abort_connections, server)
         await web.TCPSite(runner, ADDRESS, port).start()
         # A browser does not send the fragment to the server, and the page removes it from the address bar.
         yield f"http://{ADDRESS}:{runner.addresses[0][1]}/#token={token}"

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from knarr.client.discovery import Served
-from knarr.client.errors import of_status
+from knarr.client.errors import error_from_status
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.dashboard.mirror import Mirror
@@ -67,7 +67,7 @@ class Rows:
 
     def page(self, body: bytes) -> tuple[str, str]:
         table = json.loads(body)
-        self._put(table, table.get("items") or [])
+        self._apply_table(table, table.get("items") or [])
         self.ready.set()
         metadata = table.get("metadata") or {}
         return metadata.get("resourceVersion") or "", metadata.get("continue") or ""
@@ -87,13 +87,13 @@ class Rows:
         for event in map(json.loads, filter(None, lines)):
             item = event["object"]
             if event["type"] == "ERROR":
-                raise of_status(item)
+                raise error_from_status(item)
             revision = item["metadata"].get("resourceVersion") or revision
             if event["type"] != "BOOKMARK":
-                self._put(item, [item], deleted=event["type"] == "DELETED")
+                self._apply_table(item, [item], deleted=event["type"] == "DELETED")
         return revision
 
-    def _put(self, table: Object, items: list[Object], deleted: bool = False) -> None:
+    def _apply_table(self, table: Object, items: list[Object], deleted: bool = False) -> None:
         """Apply a Table response. items: the objects, in case the response is no Table."""
         if table.get("kind") == "Table" and table.get("apiVersion", "").startswith("meta.k8s.io/"):
             self.columns = table.get("columnDefinitions") or self.columns
@@ -108,7 +108,7 @@ class Rows:
             if deleted:
                 self._rows.pop(key, None)
                 continue
-            cells = tuple(map(_cell, row["cells"]))
+            cells = tuple(map(_format_cell, row["cells"]))
             text = "\n".join((*key, *cells)).lower()
             self._rows[key] = Row(sys.intern(metadata.get("creationTimestamp") or ""), cells, text)
 
@@ -144,7 +144,7 @@ class Rows:
         return keys[::-1] if ordering.descending else keys
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     text = value if isinstance(value, str) else "" if value is None else json.dumps(value)
     return sys.intern(text[:_CELL_CHARACTERS_MAX])
 

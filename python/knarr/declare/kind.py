@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal
 
-from knarr._released import earlier_order
+from knarr._released import accepts_legacy_order
 from knarr.declare.columns import AGE, NAME, Column
 from knarr.declare.json import Node, Nodes
 from knarr.declare.plugins import Plugin
@@ -65,7 +65,7 @@ class Scale:
     labels: bool = False
 
 
-@earlier_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
+@accepts_legacy_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Subresource:
     """A subresource.
@@ -165,7 +165,7 @@ def _substitute_kind(value: Any, kind: str) -> Any:
     return value
 
 
-@earlier_order(
+@accepts_legacy_order(
     24, "allocations", "storage", "create_on_update", "unconditional_update", "graceful", "dependents", "virtual",
     "hooks", when=lambda value: not isinstance(value, str),
 )  # fmt: skip
@@ -235,7 +235,7 @@ class Kind:
     allocations: tuple[tuple[str, str], ...] = ()
     graceful: bool = False
 
-    def _behavior(self) -> str:
+    def _behavior_name(self) -> str:
         """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""
         names = {self.behavior, "pod" if self.graceful else "", "service" if self.allocations else ""} - {""}
         if len(names) > 1:
@@ -304,7 +304,7 @@ class Kind:
             "virtualKind": self.virtual,
             "description": self.description,
         }
-        if behavior := self._behavior():
+        if behavior := self._behavior_name():
             out["behavior"] = {"name": behavior, "settings": dict(settings)}
         if self.creates:
             out["creates"] = dict(zip(("group", "plural", "subresource"), self.creates, strict=True))

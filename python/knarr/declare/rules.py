@@ -193,11 +193,11 @@ def native(rule: str, **arguments: Any) -> Node:
     return node("rule", "native", name=rule, with_=arguments or None)
 
 
-def _headless(type_: str) -> Node:
+def _headless_error(type_: str) -> Node:
     return fail("invalid", f"may not be set to 'None' for {type_} services", report="clusterIPs[0]", value="None")
 
 
-def _finalizer() -> Node:
+def _finalizer_name_rule() -> Node:
     standard = any_of(contains("", "/"), is_value("", "kubernetes", "orphan", "foregroundDeletion"))
     unqualified = fail("invalid", "name is neither a standard finalizer name nor is it fully qualified")
     return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
@@ -208,10 +208,10 @@ _RENAMED: dict[str, Callable[[], Node]] = {
     "containerResources": lambda: native("resources"),
     "envFieldRef": lambda: native("fieldRef"),
     "envResourceRef": lambda: native("resourceFieldRef"),
-    "finalizerName": _finalizer,
+    "finalizerName": _finalizer_name_rule,
     "finalizerNames": lambda: native("finalizers"),
-    "headlessLoadBalancer": lambda: _headless("LoadBalancer"),
-    "headlessNodePort": lambda: _headless("NodePort"),
+    "headlessLoadBalancer": lambda: _headless_error("LoadBalancer"),
+    "headlessNodePort": lambda: _headless_error("NodePort"),
     "podNameWarning": lambda: native("nameWarning", becomes="the Pod's hostname"),
     "podResources": lambda: native("resources", pod=True),
     "strategyType": lambda: native("strategyType", types=["Recreate", "RollingUpdate"]),

@@ -10,7 +10,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
-from knarr.diagnosis.objects import at, condition, conditions_of, explanation, ref_of, title
+from knarr.diagnosis.objects import at, condition, conditions_of, reason_and_message, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import format_count
 
@@ -31,11 +31,13 @@ async def check_autoscaler(inquiry: Inquiry, item: Object) -> Verdict:
         text = f"no controller has processed {title(item)}"
         return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
     if unable := condition(item, "AbleToScale", "False"):
-        return Verdict("it cannot scale", await _target_causes(inquiry, item) or [_cannot_scale(inquiry, item, unable)])
+        return Verdict(
+            "it cannot scale", await _target_causes(inquiry, item) or [_cannot_scale_cause(inquiry, item, unable)]
+        )
     if active.get("reason") == "ScalingDisabled":
         return Verdict("it is inactive while its target has 0 replicas", conclusive=False)
     if active.get("status") == "False":
-        return Verdict("it cannot compute the number of replicas", await _no_metrics(inquiry, item, active))
+        return Verdict("it cannot compute the number of replicas", await _missing_metrics_causes(inquiry, item, active))
     summary = f"it wants {format_count(at(item, 'status', 'desiredReplicas') or 0, 'replica')}"
     if condition(item, "ScalingLimited", "True").get("reason") == "TooManyReplicas":
         text = f"{title(item)} needs more replicas than its maximum of {item['spec']['maxReplicas']}"
@@ -43,9 +45,9 @@ async def check_autoscaler(inquiry: Inquiry, item: Object) -> Verdict:
     return Verdict(summary, conclusive=bool(active))
 
 
-def _cannot_scale(inquiry: Inquiry, item: Object, entry: Object) -> Cause:
+def _cannot_scale_cause(inquiry: Inquiry, item: Object, entry: Object) -> Cause:
     text, hint = f"{title(item)} cannot scale its target", "check scaleTargetRef"
-    return inquiry.cause("error", "CannotScale", text, ref_of(item), explanation(entry), hint=hint)
+    return inquiry.cause("error", "CannotScale", text, ref_of(item), reason_and_message(entry), hint=hint)
 
 
 async def _target_causes(inquiry: Inquiry, item: Object, *, follow: bool = False) -> list[Cause]:
@@ -62,10 +64,10 @@ async def _target_causes(inquiry: Inquiry, item: Object, *, follow: bool = False
     return []
 
 
-async def _no_metrics(inquiry: Inquiry, item: Object, active: Object) -> list[Cause]:
+async def _missing_metrics_causes(inquiry: Inquiry, item: Object, active: Object) -> list[Cause]:
     group, message = _METRICS_APIS.get(active.get("reason", "")), active.get("message") or ""
     if group is None:
-        return [_cannot_scale(inquiry, item, active)]
+        return [_cannot_scale_cause(inquiry, item, active)]
     text, hint = f"{title(item)} gets no metrics", f"check that {group} has this metric; new pods have none at first"
     cause = inquiry.cause("error", "NoMetrics", text, ref_of(item), message, hint=hint)
     if "missing request for" in message:

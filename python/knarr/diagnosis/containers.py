@@ -16,7 +16,7 @@ from knarr.client.resources import SECRETS
 from knarr.codec import json_dumps
 from knarr.diagnosis import references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
-from knarr.diagnosis.objects import at, explanation, name_of, namespace_of
+from knarr.diagnosis.objects import at, name_of, namespace_of, reason_and_message
 from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
@@ -109,7 +109,7 @@ async def check_container(container: Container) -> list[Cause]:
     hint = "correct what the node reports"
     if "runAsNonRoot" in message:
         hint = "set securityContext.runAsUser to a number other than 0, or give the image such a user"
-    evidence = f"the node of pod {name_of(container.pod)} reports {explanation(waiting)}"
+    evidence = f"the node of pod {name_of(container.pod)} reports {reason_and_message(waiting)}"
     return [await container.cause("error", "CannotStart", f"{container} cannot start", evidence, hint=hint)]
 
 
@@ -158,15 +158,15 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
         evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
         return await container.cause(severity, "CannotStart", f"{container} cannot start", evidence, hint=hint)
     if reason == "OOMKilled":
-        cause = await _out_of_memory(container, severity, history)
+        cause = await _out_of_memory_cause(container, severity, history)
     elif reason in ("ContainerStatusUnknown", "Unknown"):
         text, hint = f"the node lost track of {container}", "see whether the node or its runtime has restarted"
-        return await container.cause(severity, "ContainerLost", text, history, explanation(ended), hint=hint)
-    elif stopped := await _stopped_by_node(container, ended, severity, history):
+        return await container.cause(severity, "ContainerLost", text, history, reason_and_message(ended), hint=hint)
+    elif stopped := await _stopped_by_node_cause(container, ended, severity, history):
         cause = stopped
     else:
         hint = f"see the whole log: {container.logs_command(previous=previous)}"
-        text = f"{container} exited with code {code}{_signal(code)}"
+        text = f"{container} exited with code {code}{_signal_suffix(code)}"
         if code == 0:
             text = f"{container} exited with code 0, but is meant to keep running"
             hint = "keep its process in the foreground; for work that ends, use a Job"
@@ -175,11 +175,11 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
     return await container.add_log(cause, previous=previous)
 
 
-def _signal(code: int) -> str:
+def _signal_suffix(code: int) -> str:
     return f" (usually {signal.Signals(code - 128).name})" if 128 < code < 160 else ""
 
 
-async def _out_of_memory(container: Container, severity: Severity, history: str) -> Cause:
+async def _out_of_memory_cause(container: Container, severity: Severity, history: str) -> Cause:
     limit = at(container.spec, "resources", "limits", "memory")
     if limit:
         evidence, hint = f"its memory limit is {limit}", "raise resources.limits.memory, or make it use less"
@@ -190,7 +190,7 @@ async def _out_of_memory(container: Container, severity: Severity, history: str)
     return await container.cause(severity, "OutOfMemory", text, evidence, history, hint=hint)
 
 
-async def _stopped_by_node(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
+async def _stopped_by_node_cause(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
     """Detect that the node stopped the container. Only Events distinguish this from a crash. Nodes drop most repeated
     Events, so an earlier one also counts if the exit code matches."""
     can_fail = any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle"))

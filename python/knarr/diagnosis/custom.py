@@ -18,7 +18,7 @@ from knarr.client.resources import (
     STATEFUL_SETS,
 )
 from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import conditions_of, explanation, is_outdated, namespace_of, ref_of, title, uid_of
+from knarr.diagnosis.objects import conditions_of, is_outdated, namespace_of, reason_and_message, ref_of, title, uid_of
 from knarr.diagnosis.wording import format_names
 from knarr.diagnosis.workloads import controller_uid
 
@@ -47,7 +47,7 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
     where, causes, good = ref_of(item), [], []
     for each in conditions_of(item):
         type_, status = each["type"], str(each["status"]).capitalize()
-        text, details = f"{title(item)} reports {type_}={status}", explanation(each)
+        text, details = f"{title(item)} reports {type_}={status}", reason_and_message(each)
         if is_outdated(item, each) and type_ in (*_HEALTHY_CONDITIONS, *_UNHEALTHY_CONDITIONS):
             text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check its operator"
             evidence = f"for an earlier version, it reported {type_}={status}{f' ({details})' if details else ''}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.client.protocol import Object
 from knarr.client.resources import SERVICES
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import WEBHOOK_CONFIGURATIONS, at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.objects import WEBHOOK_CONFIGURATIONS, at, condition, name_of, reason_and_message, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import ObjectRef
 from knarr.diagnosis.services import backend_causes, ready_endpoints
@@ -52,7 +52,7 @@ async def _unreachable_causes(inquiry: Inquiry, configuration: Object, webhook: 
     return [cause, *((await inquiry.check(service)).causes if service else ())]
 
 
-async def failing_webhook(inquiry: Inquiry, name: str, caller: ObjectRef, error: str) -> list[Cause]:
+async def failing_webhook_causes(inquiry: Inquiry, name: str, caller: ObjectRef, error: str) -> list[Cause]:
     """Explain a failed webhook call. Returns nothing if that webhook no longer rejects requests."""
     where, is_gone, target = caller, True, ""
     for resource in WEBHOOK_CONFIGURATIONS:
@@ -82,7 +82,7 @@ async def check_api_service(inquiry: Inquiry, item: Object) -> Verdict:
         return Verdict("its availability has not been checked yet", conclusive=False)
     text = f"the API {item['spec'].get('group')}/{item['spec']['version']} is unavailable"
     hint = "repair its server; if that was uninstalled: " + command("knarr delete apiservice {}", name_of(item))
-    causes = [inquiry.cause("error", "APIUnavailable", text, ref_of(item), explanation(available), hint=hint)]
+    causes = [inquiry.cause("error", "APIUnavailable", text, ref_of(item), reason_and_message(available), hint=hint)]
     if target and available.get("reason") != "ServiceNotFound":
         use = f"{title(item)} sends its requests to it"
         causes += await backend_causes(inquiry, target["namespace"], target["name"], target.get("port"), use)

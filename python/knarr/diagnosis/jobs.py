@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS
 from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict, only_warnings
-from knarr.diagnosis.objects import at, condition, explanation, name_of, namespace_of, ref_of, title, uid_of
+from knarr.diagnosis.objects import at, condition, name_of, namespace_of, reason_and_message, ref_of, title, uid_of
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
 from knarr.diagnosis.wording import command, format_count
@@ -17,7 +17,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 
 
-def _failure(job: Object) -> Object:
+def _failure_condition(job: Object) -> Object:
     return condition(job, "Failed", "True") or condition(job, "FailureTarget", "True")
 
 
@@ -26,11 +26,11 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
     inquiry.judged.add(uid_of(job))
     if condition(job, "Complete", "True") or condition(job, "SuccessCriteriaMet", "True"):
         return Verdict("it has completed")
-    if job["spec"].get("suspend") and not _failure(job):
+    if job["spec"].get("suspend") and not _failure_condition(job):
         return Verdict("it is suspended", conclusive=False)
     pods = await pods_of(inquiry, job, {uid_of(job)})
     failed = [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]
-    if _failure(job):
+    if _failure_condition(job):
         return Verdict("it has failed", await _failure_causes(inquiry, job, failed))
     active = [pod for pod in pods or () if not pod.ended]
     causes = await inquiry.causes_of_pods(active)
@@ -50,16 +50,16 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
 
 
 async def _failure_causes(inquiry: Inquiry, job: Object, pods: list[Pod]) -> list[Cause]:
-    failure = _failure(job)
+    failure = _failure_condition(job)
     final = f"{title(job)} failed {inquiry.age(failure.get('lastTransitionTime'))} ago, and is not retried"
     if failure.get("reason") != "DeadlineExceeded" and (causes := await inquiry.causes_of_pods(pods)):
-        causes[0].evidence.append(f"{final}: {explanation(failure)}")
+        causes[0].evidence.append(f"{final}: {reason_and_message(failure)}")
         return causes
     hint = "fix the cause, and create the Job again"
     if failure.get("reason") == "DeadlineExceeded":
         hint = f"make it faster, or raise activeDeadlineSeconds from {job['spec'].get('activeDeadlineSeconds')}"
     cause = inquiry.cause(
-        "error", "JobFailed", f"{title(job)} has failed", ref_of(job), final, explanation(failure), hint=hint
+        "error", "JobFailed", f"{title(job)} has failed", ref_of(job), final, reason_and_message(failure), hint=hint
     )
     started = at(job, "status", "startTime")  # an earlier Job may have had the same name
     cause.logs = await inquiry.reader.stored_log(
@@ -75,7 +75,7 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     jobs = await inquiry.reader.grouped(JOBS, namespace_of(item), controller_uid, uid_of(item))
     inquiry.judged.add(uid_of(item))
     jobs = sorted(jobs or (), key=lambda job: (job["metadata"]["creationTimestamp"], name_of(job)))
-    finished = [job for job in jobs if condition(job, "Complete", "True") or _failure(job)]
+    finished = [job for job in jobs if condition(job, "Complete", "True") or _failure_condition(job)]
     active = [job for job in jobs if job not in finished]
     scheduled, succeeded = (seconds_or_zero(status.get(field)) for field in ("lastScheduleTime", "lastSuccessfulTime"))
     latest = [job for job in finished[-1:] if seconds_or_zero(job["metadata"]["creationTimestamp"]) >= succeeded]
@@ -93,7 +93,7 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
                 inquiry.cause("warning", "RunSkipped", f"{title(item)} skipped a run", where, evidence, hint=hint)
             )
             break
-    if latest and _failure(latest[0]):
+    if latest and _failure_condition(latest[0]):
         return Verdict("its last finished run failed", causes)
     if active:
         return Verdict(f"it has {format_count(len(active), 'active Job')}", causes)

@@ -10,7 +10,16 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, POD_DISRUPTION_BUDGETS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import at, condition, conditions_of, explanation, name_of, namespace_of, ref_of, title
+from knarr.diagnosis.objects import (
+    at,
+    condition,
+    conditions_of,
+    name_of,
+    namespace_of,
+    reason_and_message,
+    ref_of,
+    title,
+)
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.wording import command, format_count, format_names
 from knarr.pods import selects
@@ -35,7 +44,7 @@ def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
         hint = "check that the machine and its agent or kubelet run, and reach the API server"
         hint += "; if it is gone for good: " + command("knarr delete node {}", name)
     evidence = f"Ready has been {ready['status']} for {inquiry.age(ready.get('lastTransitionTime'))}" if ready else ""
-    return [inquiry.cause("error", "NodeNotReady", text, ref_of(node), evidence, explanation(ready), hint=hint)]
+    return [inquiry.cause("error", "NodeNotReady", text, ref_of(node), evidence, reason_and_message(ready), hint=hint)]
 
 
 async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
@@ -46,11 +55,11 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
         if each["type"] in _PROBLEMS and each["status"] == "True":
             text, hint = _PROBLEMS[each["type"]]
             causes.append(
-                inquiry.cause("error", each["type"], f"node {name} {text}", where, explanation(each), hint=hint)
+                inquiry.cause("error", each["type"], f"node {name} {text}", where, reason_and_message(each), hint=hint)
             )
     if not at(node, "spec", "unschedulable"):
         return Verdict(summary, causes)
-    blockers = [await _drain_blocked(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]
+    blockers = [await _blocked_drain_causes(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]
     if not (found := [cause for each in blockers for cause in each]):
         text = f"node {name} is cordoned, so it gets no new pods"
         hint = "when it should: " + command("knarr uncordon {}", name)
@@ -58,7 +67,7 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
     return Verdict(f"{summary}, and cordoned", causes + found)
 
 
-async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause]:
+async def _blocked_drain_causes(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause]:
     """Why a pod of a cordoned node cannot be evicted; empty if it can."""
     if not pod.drained or pod.deleted or pod.ended or pod.phase == "Pending":
         return []
@@ -78,7 +87,7 @@ async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause
         return []
     evidence = f"{title(own[0])} does not allow the eviction of pod {pod.name}"
     cause = inquiry.cause(
-        "error", "DrainBlocked", text, where, evidence, _describe_requirement(own[0]), hint=_hint(own[0])
+        "error", "DrainBlocked", text, where, evidence, _describe_requirement(own[0]), hint=_budget_hint(own[0])
     )
     if cause.is_new:
         cause.related = await _unready_causes(inquiry, await _pods_of(inquiry, own[0]) or [])
@@ -94,7 +103,8 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
             "correct what its controller reports",
         )
         return Verdict(
-            "it is broken", [inquiry.cause("error", "BudgetBroken", text, where, explanation(allowed), hint=hint)]
+            "it is broken",
+            [inquiry.cause("error", "BudgetBroken", text, where, reason_and_message(allowed), hint=hint)],
         )
     if not status.get("observedGeneration"):
         severity = inquiry.waiting(budget["metadata"]["creationTimestamp"], REACTION_SECONDS)
@@ -110,12 +120,12 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
     for pod in pods or ():
         node = await inquiry.reader.get(NODES, pod.node) if pod.node else None
         if node and at(node, "spec", "unschedulable"):
-            causes += await _drain_blocked(inquiry, node, pod)
+            causes += await _blocked_drain_causes(inquiry, node, pod)
     if not causes:
         text = f"{title(budget)} allows no eviction, so it would block a drain"
         causes = [
             inquiry.cause(
-                "warning", "NoDisruptionAllowed", text, where, _describe_requirement(budget), hint=_hint(budget)
+                "warning", "NoDisruptionAllowed", text, where, _describe_requirement(budget), hint=_budget_hint(budget)
             )
         ]
     return Verdict("it allows no eviction", causes + await _unready_causes(inquiry, pods or []))
@@ -137,7 +147,7 @@ def _describe_requirement(budget: Object) -> str:
     return f"it needs {needed}{rule}, and has {status.get('currentHealthy', 0)}"
 
 
-def _hint(budget: Object) -> str:
+def _budget_hint(budget: Object) -> str:
     status = budget.get("status") or {}
     if status.get("expectedPods", 0) > status.get("desiredHealthy", 0):
         return "get its other pods ready, or relax the budget"

@@ -70,7 +70,7 @@ def condition(item: Object, type_: str, status: str = "") -> Object:
     return {}
 
 
-def explanation(entry: Object) -> str:
+def reason_and_message(entry: Object) -> str:
     """`Reason: message`, of a condition or a container's state."""
     return ": ".join(str(entry[field]) for field in ("reason", "message") if entry.get(field))
 

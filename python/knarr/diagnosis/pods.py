@@ -13,7 +13,7 @@ from knarr.diagnosis.containers import Container, check_container
 from knarr.diagnosis.deletion import finalizer_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.nodes import not_ready_causes
-from knarr.diagnosis.objects import at, condition, controller_of, explanation, name_of, namespace_of
+from knarr.diagnosis.objects import at, condition, controller_of, name_of, namespace_of, reason_and_message
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.scheduling import scheduling_causes
 from knarr.diagnosis.wording import command, format_fraction, format_names
@@ -64,7 +64,7 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     if resize := condition(pod, "PodResizePending", "True"):
         text, hint = "the node cannot resize the pod now", "request less, or free resources on the node"
         where = await inquiry.workload_of(pod)
-        causes.append(inquiry.cause("warning", "ResizePending", text, where, explanation(resize), hint=hint))
+        causes.append(inquiry.cause("warning", "ResizePending", text, where, reason_and_message(resize), hint=hint))
     if is_ready:
         return Verdict(f"it is running and ready on node {pod['spec']['nodeName']}", causes)
     ready = [bool(each.status.get("ready")) for each in containers if not each.is_init]
@@ -105,7 +105,7 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
         if closed := [gate for gate in gates if not condition(pod, gate, "True")]:
             severity = inquiry.waiting(ready.get("lastTransitionTime"), START_SECONDS, "error")
             text, hint = f"the readiness gate {closed[0]} is not True", "check the controller that sets this condition"
-            evidence = explanation(condition(pod, closed[0]))
+            evidence = reason_and_message(condition(pod, closed[0]))
             return [inquiry.cause(severity, "ReadinessGate", text, where, evidence, hint=hint, identity=closed[0])]
         if any(each.reason == "NodeNotReady" for each in events[:1]):
             text, hint = f"node {pod['spec']['nodeName']} was not ready", "check that node, or delete the pod"
@@ -155,7 +155,7 @@ async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> l
 async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     status, where = pod["status"], await inquiry.workload_of(pod)
     stopped = status if status.get("reason") else condition(pod, "DisruptionTarget", "True")
-    evidence = f"pod {name_of(pod)}: {explanation(stopped)}" if stopped else ""
+    evidence = f"pod {name_of(pod)}: {reason_and_message(stopped)}" if stopped else ""
     match stopped.get("reason"):
         case "Evicted":
             hint = "if it exceeded a limit, raise that; if the node ran low, request what the pod really uses"

@@ -111,13 +111,13 @@ class Reader:
         """Fetch one object without the cache. Raises ApiError."""
         accept = _METADATA.format("") if metadata else _JSON
         body = await self._http.request("GET", resource.path(namespace, name), accept=accept)
-        return _trim(resource, json_loads(body))
+        return _drop_unused_fields(resource, json_loads(body))
 
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
         """The object, MISSING, or None if unreadable. metadata: fetch only metadata. optional: report no failure."""
-        if not is_name(name) or (resource.namespaced and not is_name(namespace)):
+        if not is_safe_name(name) or (resource.namespaced and not is_safe_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
         key, area = (resource, namespace, name, metadata), self._list_scope(resource, namespace)
@@ -171,14 +171,14 @@ class Reader:
         key = (resource, area, labels, metadata)
         if key not in self._lists:
             try:
-                items = self._items(resource, area, labels, "", metadata=metadata)
+                items = self._iterate_items(resource, area, labels, "", metadata=metadata)
                 self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
             except ApiError as error:
                 self._lists[key] = None
                 self._record_failure(error, "list", resource.group_resource, area)
         return self._lists[key]
 
-    async def _items(
+    async def _iterate_items(
         self, resource: Resource, area: str, labels: str, fields: str, *, metadata: bool = False
     ) -> AsyncIterator[Object]:
         query = {"limit": str(_PAGE), "labelSelector": labels, "fieldSelector": fields}
@@ -187,7 +187,7 @@ class Reader:
             params = {name: value for name, value in query.items() if value}
             page = json_loads(await self._http.request("GET", resource.path(area), params=params, accept=accept))
             for item in page.get("items") or ():
-                yield _trim(resource, item)
+                yield _drop_unused_fields(resource, item)
             query["continue"] = at(page, "metadata", "continue")
             if not query["continue"]:
                 return
@@ -227,7 +227,7 @@ class Reader:
         if key not in self._pods:
             index = PodIndex(self._now)
             try:
-                async for item in self._items(PODS, area, labels, fields):
+                async for item in self._iterate_items(PODS, area, labels, fields):
                     index.add(item)
                 self._pods[key] = index
             except ApiError as error:
@@ -256,8 +256,8 @@ class Reader:
         if (area, fields) not in self._events:
             by_uid = defaultdict(list)
             try:
-                async for item in self._items(EVENTS, area, "", fields):
-                    by_uid[at(item, "involvedObject", "uid")].append((_event(item), _revision(item)))
+                async for item in self._iterate_items(EVENTS, area, "", fields):
+                    by_uid[at(item, "involvedObject", "uid")].append((_summarize_event(item), _revision(item)))
             except ApiError as error:
                 self._events[area, fields] = None
                 self._record_failure(error, "list", "events", area)
@@ -327,12 +327,12 @@ class Reader:
         return [line.message for line, run in zip(lines, runs, strict=True) if run == runs[-1]]
 
 
-def is_name(text: str) -> bool:
+def is_safe_name(text: str) -> bool:
     """Whether the text is safe to use as an object's name in a path."""
     return text not in ("", ".", "..") and "/" not in text and text.isprintable()
 
 
-def _trim(resource: Resource, item: Object) -> Object:
+def _drop_unused_fields(resource: Resource, item: Object) -> Object:
     """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys."""
     item["apiVersion"], item["kind"] = resource.api_version, resource.kind
     metadata = item["metadata"]
@@ -351,7 +351,7 @@ def _trim(resource: Resource, item: Object) -> Object:
     return item
 
 
-def _event(item: Object) -> Event:
+def _summarize_event(item: Object) -> Event:
     time = at(item, "series", "lastObservedTime") or item.get("lastTimestamp") or item.get("eventTime")
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()

@@ -10,7 +10,7 @@ import re
 from knarr.client.protocol import Object
 from knarr.client.resources import RESOURCE_QUOTAS, SERVICE_ACCOUNTS
 from knarr.codec import Quantity, QuantityError
-from knarr.diagnosis.extensions import failing_webhook
+from knarr.diagnosis.extensions import failing_webhook_causes
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import at, condition, namespace_of, ref_of, ref_to, title
 from knarr.diagnosis.reader import MISSING
@@ -36,7 +36,7 @@ async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list
     error = re.sub(r'^(Error creating( job)?: |create .*? failed error: )?([\w.]+ "[^"]*" is forbidden: )?', "", error)
     lacks = f"{where.kind} {where.name} cannot create {what}"
     if match := re.match(r"exceeded quota: (\S+), requested: (\S+), used: (\S+), limited: (\S+)", error):
-        if cause := await _quota_exceeded(inquiry, namespace, lacks, *match.groups()):
+        if cause := await _quota_exceeded_cause(inquiry, namespace, lacks, *match.groups()):
             return [cause]
     elif match := re.match(r"error looking up service account \S+/(\S+): .*not found", error):
         account = await inquiry.reader.get(SERVICE_ACCOUNTS, match[1], namespace)
@@ -54,7 +54,7 @@ async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list
         hint = "change the pod as listed, or the namespace's label pod-security.kubernetes.io/enforce"
         return [inquiry.cause("error", "PodSecurity", text, where, *re.split(r"(?<=\)), (?=\w)", match[2]), hint=hint)]
     elif match := re.search(r'failed calling webhook "([^"]+)": (.*)', error, re.S):
-        if causes := await failing_webhook(inquiry, match[1], where, f"{lacks}: {match[2]}"):
+        if causes := await failing_webhook_causes(inquiry, match[1], where, f"{lacks}: {match[2]}"):
             return causes
     else:
         hint = "change the template so that it is accepted, or the rule that rejects it"
@@ -66,7 +66,7 @@ async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list
     return [inquiry.cause("progressing", "Retrying", text, where, f"this is no longer so: {error}", hint=hint)]
 
 
-async def _quota_exceeded(
+async def _quota_exceeded_cause(
     inquiry: Inquiry, namespace: str, lacks: str, name: str, requested: str, used: str, limited: str
 ) -> Cause | None:
     """Explain a quota error, unless the request fits by now. The amounts have the form `cpu=1,memory=1Gi`."""

@@ -98,7 +98,7 @@ class Diagnosis:
 
     def __str__(self) -> str:
         blocks = [self._headline()]
-        blocks += ["\n".join(self._lines(each)) for each in self.findings[:_PRINTED_FINDINGS_MAX]]
+        blocks += ["\n".join(self._finding_lines(each)) for each in self.findings[:_PRINTED_FINDINGS_MAX]]
         if (more := len(self.findings) - _PRINTED_FINDINGS_MAX) > 0:
             blocks.append(f"and {more:,} more, which -o json shows")
         footer = [f"not checked: {each}" for each in self.unchecked]
@@ -115,12 +115,12 @@ class Diagnosis:
             return f"{self.subject} has {format_count(len(self.findings), 'warning')}: {self.summary}"
         return f"{self.subject} is {self.status}: {self.summary}"
 
-    def _lines(self, finding: Finding) -> Iterator[str]:
+    def _finding_lines(self, finding: Finding) -> Iterator[str]:
         namespace = finding.object.namespace
         where = f" in namespace {namespace}" if namespace not in ("", self.namespace) else ""
         yield f"{finding.severity}{where}: {finding.message}"
         if finding.affected != (self.subject,):
-            yield f"  affects:  {self._affected(finding)}"
+            yield f"  affects:  {self._format_affected(finding)}"
         for index, line in enumerate(finding.evidence):
             yield f"  {'' if index else 'evidence:':<9} {line}"
         for index, line in enumerate(finding.logs):
@@ -128,7 +128,7 @@ class Diagnosis:
         if finding.hint:
             yield f"  hint:     {finding.hint}"
 
-    def _affected(self, finding: Finding) -> str:
+    def _format_affected(self, finding: Finding) -> str:
         """Summarize the affected objects, such as `Deployment web; 3 Pods`."""
         implied = ("", finding.object.namespace or self.namespace)
         parts = []

@@ -40,7 +40,7 @@ from knarr.diagnosis.jobs import check_cron_job, check_job
 from knarr.diagnosis.nodes import check_budget, check_node
 from knarr.diagnosis.objects import ref_to, uid_of
 from knarr.diagnosis.pods import check_pod
-from knarr.diagnosis.reader import MISSING, Reader, is_name
+from knarr.diagnosis.reader import MISSING, Reader, is_safe_name
 from knarr.diagnosis.rejections import check_quota
 from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
 from knarr.diagnosis.services import check_ingress, check_service
@@ -88,16 +88,16 @@ async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: s
     _check_names(name, *([namespace] if resource.namespaced else []))
     resource = next((each for each in _CHECKS if each.group_resource == resource.group_resource), resource)
     subject = ref_to(resource, name, namespace)
-    inquiry = _inquiry(http, name if resource == NAMESPACES else None)
+    inquiry = _new_inquiry(http, name if resource == NAMESPACES else None)
     try:
         item = await inquiry.reader.fetch(resource, name, subject.namespace)
     except NotFound:
-        if resource == PODS and (cause := await _deleted_pod(inquiry, subject)):
-            return _diagnosis(inquiry, subject, Verdict("it no longer exists", [cause]))
+        if resource == PODS and (cause := await _deleted_pod_cause(inquiry, subject)):
+            return _build_diagnosis(inquiry, subject, Verdict("it no longer exists", [cause]))
         raise
     if resource == NAMESPACES and "deletionTimestamp" not in item["metadata"]:
         return replace(await diagnose_all(http, name), subject=printable_ref(subject))
-    return _diagnosis(inquiry, subject, await inquiry.check(item))
+    return _build_diagnosis(inquiry, subject, await inquiry.check(item))
 
 
 async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
@@ -106,7 +106,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
 
     Raises ApiError if the namespace does not exist, or the server does not respond; InputError for an invalid name.
     """
-    inquiry = _inquiry(http, namespace)
+    inquiry = _new_inquiry(http, namespace)
     reader, causes = inquiry.reader, []
     if namespace:
         _check_names(namespace)
@@ -119,16 +119,16 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
         if resource.namespaced or not namespace:
             causes += await _causes_of_kind(inquiry, resource, namespace)
     causes = list(dict.fromkeys(causes))
-    return _diagnosis(inquiry, None, Verdict(_summarize(inquiry, causes), causes))
+    return _build_diagnosis(inquiry, None, Verdict(_summarize(inquiry, causes), causes))
 
 
 def _check_names(*names: str) -> None:
     for name in names:
-        if not is_name(name):
+        if not is_safe_name(name):
             raise InputError(f"{name!r} is not a valid name")
 
 
-def _inquiry(http: HttpClient, scope: str | None) -> Inquiry:
+def _new_inquiry(http: HttpClient, scope: str | None) -> Inquiry:
     now = clock.now().timestamp()
     return Inquiry(Reader(http, now, scope), now, _examine)
 
@@ -156,7 +156,7 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
     return causes
 
 
-async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
+async def _deleted_pod_cause(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
     """Explain a deleted pod from Events and stored logs. Returns None if there are neither."""
     events = await inquiry.reader.events_of_deleted_pod(pod.namespace, pod.name)
     logs = await inquiry.reader.stored_log(pod.namespace, pod=pod.name)
@@ -183,7 +183,7 @@ def _summarize(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
     return "no problem found" if inquiry.checked else "there is nothing to check"
 
 
-def _diagnosis(inquiry: Inquiry, subject: ObjectRef | None, verdict: Verdict) -> Diagnosis:
+def _build_diagnosis(inquiry: Inquiry, subject: ObjectRef | None, verdict: Verdict) -> Diagnosis:
     causes = sorted(verdict.causes, key=lambda cause: SEVERITIES.index(cause.severity))
     worst, unchecked = causes[0].severity if causes else None, inquiry.reader.unchecked
     status: Status = "healthy"

@@ -42,7 +42,7 @@ _OBSTACLES: Final = (
 )
 
 
-class _Nodes(NamedTuple):
+class _CandidateNodes(NamedTuple):
     """The cluster's nodes, narrowed step by step by a pod's spec."""
 
     all: list[Object]
@@ -72,7 +72,7 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     if node := at(pod, "status", "nominatedNodeName"):
         text = f"the pod waits until pods of lower priority have left node {node}"
         return [inquiry.cause("progressing", "Preempting", text, where, f"the scheduler reports: {verdict}")]
-    return await _no_fit(inquiry, pod, verdict)
+    return await _unschedulable_causes(inquiry, pod, verdict)
 
 
 async def _claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
@@ -88,7 +88,7 @@ async def _claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     return causes
 
 
-async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
+async def _unschedulable_causes(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     spec, where = pod["spec"], await inquiry.workload_of(pod)
     obstacles = ((reason, hint) for pattern, reason, hint in _OBSTACLES if re.search(pattern, verdict))
     reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
@@ -109,7 +109,9 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
         return [cause]
     placement = Placement(spec)
     selected = [each for each in found if placement.selects(name_of(each), each["metadata"].get("labels"))]
-    nodes = _Nodes(found, selected, [each for each in selected if placement.tolerates(_taints(each), *_EFFECTS)])
+    nodes = _CandidateNodes(
+        found, selected, [each for each in selected if placement.tolerates(_effective_taints(each), *_EFFECTS)]
+    )
     if found and not selected:  # a selector mismatch overrides the scheduler's reason
         cause.reason, cause.hint = _SELECTOR_MISMATCH
         cause.evidence += _label_evidence(spec, found)
@@ -128,16 +130,16 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     return [cause, *cause.related]
 
 
-def _taints(node: Object) -> list[Object]:
+def _effective_taints(node: Object) -> list[Object]:
     taints = at(node, "spec", "taints") or []
     is_tainted = any(each["key"] == _CORDON["key"] for each in taints)
     return [*taints, _CORDON] if at(node, "spec", "unschedulable") and not is_tainted else taints
 
 
-def _taint_evidence(placement: Placement, nodes: _Nodes) -> list[str]:
+def _taint_evidence(placement: Placement, nodes: _CandidateNodes) -> list[str]:
     by_taint: dict[str, list[str]] = {}
     for node in nodes.selected:
-        for taint in _taints(node):
+        for taint in _effective_taints(node):
             if not placement.tolerates([taint], *_EFFECTS):
                 text = f"{taint['key']}{'=' + taint['value'] if taint.get('value') else ''}:{taint['effect']}"
                 by_taint.setdefault(text, []).append(name_of(node))
@@ -174,7 +176,7 @@ def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:
     return [f"no node{among} matches its node affinity: {', or '.join(terms)}"]
 
 
-async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _Nodes) -> None:
+async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _CandidateNodes) -> None:
     """Add to the cause how much of a resource the best node lacks."""
     needed = {name: value for name, value in requests.items() if value} | {"pods": 1}
     capacity = {name_of(node): {name: _allocatable(node, name) for name in needed} for node in nodes.allowed}

@@ -50,7 +50,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     spec, where = service["spec"], ref_of(service)
     if spec.get("type") == "ExternalName":
         return Verdict(f"it is a DNS alias of {spec['externalName']}, which was not looked up", conclusive=False)
-    causes = await _load_balancer(inquiry, service)
+    causes = await _load_balancer_causes(inquiry, service)
     ready = await ready_endpoints(inquiry, service)
     summary = "its endpoints cannot be read" if ready is None else f"it has {format_count(ready, 'ready endpoint')}"
     if not spec.get("selector"):
@@ -63,7 +63,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     found = await inquiry.reader.pods(where.namespace, {"matchLabels": spec["selector"]})
     pods = [pod for pod in found or () if not pod.ended]
     if found is not None and not pods:
-        return Verdict("it selects no pod", causes + await _no_pods(inquiry, service, found))
+        return Verdict("it selects no pod", causes + await _missing_pods_causes(inquiry, service, found))
     causes += _port_causes(inquiry, service, pods) + await inquiry.causes_of_pods(pod for pod in pods if not pod.ready)
     if ready == 0 and only_warnings(causes):
         severity: Severity = "error" if found is None else "progressing"
@@ -76,7 +76,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     return Verdict(summary if causes else f"{summary} (no connection was tried)", causes)
 
 
-async def _no_pods(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[Cause]:
+async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[Cause]:
     """Explain a Service without pods: either its workload lacks them, or the selector is wrong."""
     where, selector = ref_of(service), {"matchLabels": service["spec"]["selector"]}
     for resource in (DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS):
@@ -126,7 +126,7 @@ def _port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cau
     return causes
 
 
-async def _load_balancer(inquiry: Inquiry, service: Object) -> list[Cause]:
+async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
     if service["spec"].get("type") != "LoadBalancer" or at(service, "status", "loadBalancer", "ingress"):
         return []
     failure = next((each for each in await inquiry.reader.events(service) if each.warning), None)

@@ -10,7 +10,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.objects import at, condition, name_of, reason_and_message, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import format_names
 
@@ -21,7 +21,7 @@ _NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
     spec, where, phase = claim["spec"], ref_of(claim), at(claim, "status", "phase")
     if phase == "Bound":
-        errors = [explanation(condition(claim, f"{each}ResizeError", "True")) for each in ("Controller", "Node")]
+        errors = [reason_and_message(condition(claim, f"{each}ResizeError", "True")) for each in ("Controller", "Node")]
         text, hint = f"{title(claim)} cannot be expanded", "correct what its driver reports"
         causes = [inquiry.cause("warning", "ResizeFailed", text, where, *errors, hint=hint)] if any(errors) else []
         return Verdict(f"it is bound to volume {spec.get('volumeName')}", causes)
@@ -29,13 +29,13 @@ async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
         text = f"{title(claim)} has lost its volume {spec.get('volumeName')}"
         hint = "restore that PersistentVolume, or create a new claim"
         return Verdict("it is lost", [inquiry.cause("error", "ClaimLost", text, where, hint=hint)])
-    cause = await _unbound(inquiry, claim)
+    cause = await _unbound_cause(inquiry, claim)
     if cause is None:
         return Verdict("it is not bound until a pod that uses it is scheduled", conclusive=False)
     return Verdict("it is not bound", [cause])
 
 
-async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
+async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     """Explain why a claim is unbound. Returns None if its class makes it wait for a pod."""
     spec, where, reader = claim["spec"], ref_of(claim), inquiry.reader
     class_name, volume, created = (
@@ -92,6 +92,6 @@ async def check_volume(inquiry: Inquiry, volume: Object) -> Verdict:
     status = volume.get("status") or {}
     if status.get("phase") == "Failed":
         text, hint = f"{title(volume)} could not be reclaimed", "clean up its storage, and delete it"
-        cause = inquiry.cause("error", "VolumeFailed", text, ref_of(volume), explanation(status), hint=hint)
+        cause = inquiry.cause("error", "VolumeFailed", text, ref_of(volume), reason_and_message(status), hint=hint)
         return Verdict("it has failed", [cause])
     return Verdict(f"its phase is {status.get('phase')}", conclusive=status.get("phase") in ("Available", "Bound"))

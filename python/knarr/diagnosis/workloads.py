@@ -10,10 +10,10 @@ from knarr.diagnosis.objects import (
     at,
     condition,
     controller_of,
-    explanation,
     is_outdated,
     name_of,
     namespace_of,
+    reason_and_message,
     ref_of,
     title,
     uid_of,
@@ -48,7 +48,7 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
             causes += await creation_causes(inquiry, each)
     desired, updated, available = spec["replicas"], status.get("updatedReplicas", 0), status.get("availableReplicas", 0)
     old = status.get("replicas", 0) - updated
-    summary = _replicas(available, desired, "available")
+    summary = _format_replicas(available, desired, "available")
     if old > 0:
         summary += f"; the rollout is not finished: {format_count(old, 'replica')} of an earlier revision left"
     is_done = available >= desired and updated >= desired and not old
@@ -62,8 +62,10 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
         text = f"the rollout of {title(item)} is stuck"
         undo = command("knarr rollout undo deployment/{} -n {}", *target)
         hint = f"fix the new revision, or go back: {undo}" if old > 0 else ""
-        causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), explanation(stalled), hint=hint))
-    return _verdict(inquiry, item, summary, causes, is_done)
+        causes.append(
+            inquiry.cause("error", "RolloutStuck", text, ref_of(item), reason_and_message(stalled), hint=hint)
+        )
+    return _workload_verdict(inquiry, item, summary, causes, is_done)
 
 
 async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
@@ -72,7 +74,9 @@ async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
     if condition(item, "ReplicaFailure", "True"):
         causes += await creation_causes(inquiry, item)
     desired, available = item["spec"]["replicas"], at(item, "status", "availableReplicas") or 0
-    return _verdict(inquiry, item, _replicas(available, desired, "available"), causes, available >= desired)
+    return _workload_verdict(
+        inquiry, item, _format_replicas(available, desired, "available"), causes, available >= desired
+    )
 
 
 async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
@@ -94,7 +98,9 @@ async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
             hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
             causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), evidence, hint=hint))
     is_updated = not is_rolling or status.get("updatedReplicas", 0) >= desired - partition
-    return _verdict(inquiry, item, _replicas(ready, desired, "ready"), causes, ready >= desired and is_updated)
+    return _workload_verdict(
+        inquiry, item, _format_replicas(ready, desired, "ready"), causes, ready >= desired and is_updated
+    )
 
 
 async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
@@ -110,7 +116,7 @@ async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
         )
     is_rolling = at(item, "spec", "updateStrategy", "type") == "RollingUpdate"
     is_updated = not is_rolling or status.get("updatedNumberScheduled", 0) >= desired
-    return _verdict(
+    return _workload_verdict(
         inquiry,
         item,
         format_fraction(available, desired, "pod", "available"),
@@ -119,7 +125,7 @@ async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
     )
 
 
-def _replicas(count: int, desired: int, state: str) -> str:
+def _format_replicas(count: int, desired: int, state: str) -> str:
     return format_fraction(min(count, desired), desired, "replica", state) if desired else "it is scaled to 0"
 
 
@@ -129,13 +135,13 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
     if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:
         pod = failed[-1]
         text = f"{title(item)} has {format_count(len(failed), 'failed pod')}"
-        evidence = f"pod {pod.name}: {explanation(json_loads(pod.encoded)['status']) or 'Failed'}"
+        evidence = f"pod {pod.name}: {reason_and_message(json_loads(pod.encoded)['status']) or 'Failed'}"
         hint = command("knarr why pod/{} -n {}", pod.name, pod.namespace) + "; failed pods stay until you delete them"
         causes.append(inquiry.cause("warning", "FailedPods", text, ref_of(item), evidence, hint=hint))
     return causes
 
 
-def _verdict(inquiry: Inquiry, item: Object, summary: str, causes: list[Cause], is_done: bool) -> Verdict:
+def _workload_verdict(inquiry: Inquiry, item: Object, summary: str, causes: list[Cause], is_done: bool) -> Verdict:
     """Build the verdict. Adds a generic cause if nothing explains why the workload is not in its desired state."""
     where = ref_of(item)
     if not only_warnings(causes):

@@ -42,7 +42,7 @@ def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterato
         is_first = index == line == 1  # after a `---` in the first line, which kubectl counts
         part = part.removeprefix(codecs.BOM_UTF8)  # from `cat a.yaml separator b.yaml`
         if not _DIRECTIVES.fullmatch(part):
-            yield from _yaml(part, int(is_first) if lines_per_document else line)
+            yield from _parse_yaml(part, int(is_first) if lines_per_document else line)
         line += part.count(b"\n") + 1
 
 
@@ -66,7 +66,7 @@ def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
     return b""
 
 
-def _yaml(part: bytes, lines_before: int) -> list[Any]:
+def _parse_yaml(part: bytes, lines_before: int) -> list[Any]:
     from knarr.codec import YamlError, yaml_load_all
 
     try:
@@ -89,14 +89,14 @@ def line_of(data: bytes, path: Sequence[str | int]) -> int:
 def check_types(file: Path, data: bytes, document: Any, schema: Any, what: str) -> None:
     """Raises ValueError with the file, line and field of the first value of the wrong type. schema: a type, a mapping
     of schemas, or a list with the schema of its items. what: the name of the whole document."""
-    for path, expected, value in _mismatches(document, schema, ()):
+    for path, expected, value in _type_mismatches(document, schema, ()):
         field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:] or what
         # A number may be a password, so only the type is named.
         actual = {bool: "a boolean", int: "a number", float: "a number"}.get(type(value)) or _TYPE_NAMES[type(value)]
         raise ValueError(f"{file}, line {line_of(data, path)}: {field} must be {_TYPE_NAMES[expected]}, not {actual}")
 
 
-def _mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple[FieldPath, type, Any]]:
+def _type_mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple[FieldPath, type, Any]]:
     """Each value of the wrong type, with the expected type. Unknown fields are ignored, as by kubectl."""
     expected: Any = str if schema is bytes else schema if isinstance(schema, type) else type(schema)
     if not isinstance(value, expected):
@@ -104,10 +104,10 @@ def _mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple[Fiel
             yield path, expected, value
     elif isinstance(schema, dict):
         for name, inner in schema.items():
-            yield from _mismatches(value.get(name), inner, (*path, name))
+            yield from _type_mismatches(value.get(name), inner, (*path, name))
     elif isinstance(schema, list):
         for index, item in enumerate(value):
-            yield from _mismatches("" if item is None else item, schema[0], (*path, index))
+            yield from _type_mismatches("" if item is None else item, schema[0], (*path, index))
 
 
 # ---- manifests ----

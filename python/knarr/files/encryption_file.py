@@ -107,15 +107,15 @@ class KeyFile:
         known = self.load()
         if known[:1] != [key]:
             if expected := self._expected_ids():
-                self._expect(key.id, *expected)
+                self._write_expected_ids(key.id, *expected)
             self._write([known[known.index(key)] if key in known else key, *known])
         if self._expected_ids() != [key.id]:
-            self._expect(key.id)
+            self._write_expected_ids(key.id)
 
     def _expected_ids(self) -> list[str]:
         return self._expected.read_text(errors="replace").split() if self._expected.exists() else []
 
-    def _expect(self, *ids: str) -> None:
+    def _write_expected_ids(self, *ids: str) -> None:
         write_atomic(self._expected, "".join(f"{each}\n" for each in dict.fromkeys(ids)).encode(), 0o600)
 
     def _write(self, keys: Sequence[Key]) -> None:

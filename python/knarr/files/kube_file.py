@@ -68,7 +68,7 @@ class KubeFile:
 
     def located(self, message: str) -> KubeFileError:
         """An error at the field that the message begins with, as in `rules[0].level: ...`."""
-        return KubeFileError(f"{self.path}, line {self.root.line_of(steps_of(message))}: {message}")
+        return KubeFileError(f"{self.path}, line {self.root.line_of(field_path_of(message))}: {message}")
 
     def check(self, steps: Steps, shape: object) -> Any:
         """A part of the file, checked against a shape. Raises KubeFileError."""
@@ -86,20 +86,20 @@ class KubeFile:
             if value not in shape.choices:
                 raise self.error(steps, f"must be one of {', '.join(shape.choices)}, not {_format_value(value)}")
         elif isinstance(shape, list):
-            self._expect(value, list, steps)
+            self._require_type(value, list, steps)
             return [self._check_value(item, shape[0], (*steps, index)) for index, item in enumerate(value)]
         elif isinstance(shape, MapOf):
-            self._expect(value, dict, steps)
+            self._require_type(value, dict, steps)
             return {key: self._check_value(item, shape.shape, (*steps, key)) for key, item in value.items()}
         elif isinstance(shape, dict):
-            return self._fields(value, shape, steps)
+            return self._check_fields(value, shape, steps)
         elif shape is not object:
             assert isinstance(shape, type)
-            self._expect(value, shape, steps)
+            self._require_type(value, shape, steps)
         return value
 
-    def _fields(self, value: Any, shape: Mapping[str, object], steps: Steps) -> dict[str, Any]:
-        self._expect(value, dict, steps)
+    def _check_fields(self, value: Any, shape: Mapping[str, object], steps: Steps) -> dict[str, Any]:
+        self._require_type(value, dict, steps)
         for name in value:
             if name not in shape:
                 raise self.error((*steps, name), f"unknown field; {_suggestion(name, list(shape))}")
@@ -109,7 +109,7 @@ class KubeFile:
                 raise self.error((*steps, name), "is required")
         return {name: self._check_value(item, shape[name], (*steps, name)) for name, item in given.items()}
 
-    def _expect(self, value: Any, expected: type, steps: Steps) -> None:
+    def _require_type(self, value: Any, expected: type, steps: Steps) -> None:
         if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
             quotes = "; put it in quotes" if expected is str and isinstance(value, int | float) else ""
             raise self.error(steps, f"must be {_TYPE_NAMES[expected]}, not {_format_value(value)}{quotes}")
@@ -149,7 +149,7 @@ def content_of(path: str) -> bytes:
     return content
 
 
-def steps_of(message: str) -> Steps:
+def field_path_of(message: str) -> Steps:
     """The path of the field that a message such as `rules[0].level: ...` begins with."""
     return tuple(name or int(index) for index, name in re.findall(r"\[(\d+)\]|([^.\[]+)", message.partition(": ")[0]))
 

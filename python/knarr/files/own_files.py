@@ -73,18 +73,18 @@ class Builder:
     def build(self, root: YamlNode) -> Any:
         """Convert a syntax tree to its value. Raises FileError."""
         try:
-            return self._value(root)
+            return self._build_value(root)
         except YamlError as error:
             raise _to_file_error(error) from None
         except RecursionError:
             raise FileError(root.line, "this is nested too deeply") from None
 
-    def _value(self, node: YamlNode) -> Any:
+    def _build_value(self, node: YamlNode) -> Any:
         if node.kind == "mapping":
-            return self._mapping(node)
-        return [self._value(item) for item in node.items] if node.kind == "sequence" else self.scalar(node)
+            return self._build_mapping(node)
+        return [self._build_value(item) for item in node.items] if node.kind == "sequence" else self.scalar(node)
 
-    def _mapping(self, node: YamlNode) -> Fields:
+    def _build_mapping(self, node: YamlNode) -> Fields:
         fields, merged = Fields(), list[YamlNode]()
         for key, value in node.entries:
             if key.plain and key.text == "<<":
@@ -98,11 +98,11 @@ class Builder:
             name = name if isinstance(name, str) else json.dumps(name)
             if name in fields:
                 self.on_duplicate(name, key.line)
-            fields[name], fields.lines[name] = self._value(value), key.line
+            fields[name], fields.lines[name] = self._build_value(value), key.line
         for source in merged:
             if source.kind != "mapping":
                 raise FileError(source.line, "`<<` needs a mapping, or a list of mappings")
-            inherited = self._mapping(source)
+            inherited = self._build_mapping(source)
             fields.lines = inherited.lines | fields.lines
             fields.update({name: value for name, value in inherited.items() if name not in fields})
         return fields

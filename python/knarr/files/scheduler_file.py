@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from knarr.codec import YamlNode
-from knarr.files.kube_file import steps_of
+from knarr.files.kube_file import field_path_of
 from knarr.files.own_files import Builder, FileError, syntax_trees
 
 T = TypeVar("T")
@@ -20,7 +20,7 @@ _PROCESS_FIELDS: Final = ("clientConnection", "leaderElection")
 _NOT_A_WEIGHT: Final = re.compile(r'(?<=\.weight: Invalid value: )("(?:[^"\\]|\\.)*"|-?\d*\.\d+|true|false): .*')
 
 
-def configured(
+def create_with_config(
     path: str | os.PathLike[str] | None, create: Callable[[bytes | None], T], warn: Callable[[str], None] | None = None
 ) -> T:
     """Call `create` with the configuration. warn: for a scheduler without a connection of its own, which ignores the
@@ -47,4 +47,4 @@ def configured(
 def _to_file_error(root: YamlNode, problem: str) -> FileError:
     """Add the line number to a problem such as `profiles[0].plugins: ...`."""
     problem = _NOT_A_WEIGHT.sub(r"\1: must be a whole number, without quotes", problem)
-    return FileError(root.line_of(steps_of(problem)), problem)
+    return FileError(root.line_of(field_path_of(problem)), problem)

@@ -38,7 +38,7 @@ class Deadline:
         self._started = self._period_started = clock()
         self._periods = 1
         self._value: object = None
-        self._busy_seconds = self._measure()
+        self._busy_seconds = self._measure_busy_seconds()
 
     @property
     def elapsed_seconds(self) -> float:
@@ -49,14 +49,14 @@ class Deadline:
         """Restart the deadline if `value`, such as a count of bytes, differs from that of the last call."""
         if value != self._value:
             self._value, self._period_started, self._periods = value, self._clock(), 1
-            self._busy_seconds = self._measure()
+            self._busy_seconds = self._measure_busy_seconds()
 
     def expired(self) -> bool:
         """Whether it is time to give up."""
         now = self._clock()
         if now - self._period_started < self.seconds:
             return False
-        measured = self._measure()
+        measured = self._measure_busy_seconds()
         busy = sum(max(0.0, seconds - self._busy_seconds.get(process, 0.0)) for process, seconds in measured.items())
         if busy <= self.seconds * BUSY_SHARE_MIN or self._periods >= BUSY_PERIODS_MAX:
             return True
@@ -64,5 +64,5 @@ class Deadline:
         self._periods += 1
         return False
 
-    def _measure(self) -> dict[Process, float]:
+    def _measure_busy_seconds(self) -> dict[Process, float]:
         return {process: process.busy_seconds() for process in self._processes() if process is not None}

@@ -37,7 +37,7 @@ class Service:
         """Make a unary call, and return the response."""
         callable_ = self._unary.get(method)
         if callable_ is None:
-            path, serialize, parse = self._method(method)
+            path, serialize, parse = self._resolve_method(method)
             callable_ = self._channel.unary_unary(path, request_serializer=serialize, response_deserializer=parse)
             self._unary[method] = callable_
         try:
@@ -47,14 +47,14 @@ class Service:
 
     async def stream(self, method: str, request: Any) -> AsyncIterator[Any]:
         """Messages until the server ends the stream."""
-        path, serialize, parse = self._method(method)
+        path, serialize, parse = self._resolve_method(method)
         make = self._channel.unary_stream(path, request_serializer=serialize, response_deserializer=parse)
         async for message in self._read(make(request, metadata=tuple(self._metadata()))):
             yield message
 
     async def exchange(self, method: str, requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
         """Messages until the server ends the stream, while `requests` are sent."""
-        path, serialize, parse = self._method(method)
+        path, serialize, parse = self._resolve_method(method)
         make = self._channel.stream_stream(path, request_serializer=serialize, response_deserializer=parse)
         async for message in self._read(make(requests, metadata=tuple(self._metadata()))):
             yield message
@@ -68,7 +68,7 @@ class Service:
         finally:
             call.cancel()
 
-    def _method(self, name: str) -> tuple[str, Any, Any]:
+    def _resolve_method(self, name: str) -> tuple[str, Any, Any]:
         method = self._descriptor.methods_by_name[name]
         answer: Any = GetMessageClass(method.output_type)
         return f"/{self._descriptor.full_name}/{name}", lambda m: m.SerializeToString(), answer.FromString

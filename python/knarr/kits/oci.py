@@ -28,7 +28,7 @@ class Archive:
         machine = machine or platform.machine()
         self._architecture = ARCHITECTURES.get(machine, machine)
 
-    def _blob(self, data: bytes) -> dict[str, object]:
+    def _add_blob(self, data: bytes) -> dict[str, object]:
         digest = hashlib.sha256(data).hexdigest()
         self._blobs[digest] = data
         return {"digest": f"sha256:{digest}", "size": len(data)}
@@ -41,7 +41,7 @@ class Archive:
         data = raw.getvalue()
         descriptor = {
             "mediaType": "application/vnd.oci.image.layer.v1.tar+gzip",
-            **self._blob(gzip.compress(data, 6, mtime=0)),
+            **self._add_blob(gzip.compress(data, 6, mtime=0)),
         }
         return descriptor, f"sha256:{hashlib.sha256(data).hexdigest()}"
 
@@ -59,22 +59,22 @@ class Archive:
             "mediaType": "application/vnd.oci.image.manifest.v1+json",
             "config": {
                 "mediaType": "application/vnd.oci.image.config.v1+json",
-                **self._blob(json.dumps(document, sort_keys=True).encode()),
+                **self._add_blob(json.dumps(document, sort_keys=True).encode()),
             },
             "layers": [descriptor for descriptor, _ in layers],
         }
         self._saved.append(
             {
-                "Config": _path(manifest["config"]),
+                "Config": _blob_path(manifest["config"]),
                 "RepoTags": [name],
-                "Layers": [_path(descriptor) for descriptor, _ in layers],
+                "Layers": [_blob_path(descriptor) for descriptor, _ in layers],
             }
         )
         names = {"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name}
         self._index.append(
             {
                 "mediaType": "application/vnd.oci.image.manifest.v1+json",
-                **self._blob(json.dumps(manifest, sort_keys=True).encode()),
+                **self._add_blob(json.dumps(manifest, sort_keys=True).encode()),
                 "platform": target,
                 "annotations": names,
             }
@@ -94,7 +94,7 @@ class Archive:
             add_file(tar, "manifest.json", json.dumps(self._saved, sort_keys=True).encode(), 0o644)
 
 
-def _path(descriptor: Any) -> str:
+def _blob_path(descriptor: Any) -> str:
     """Where a blob is in the archive."""
     return f"blobs/{descriptor['digest'].replace(':', '/')}"
 

@@ -39,7 +39,7 @@ def gauge(name: str, help: str, value: float, **labels: str) -> Family:
     return Family(name, "gauge", help, [Sample(labels, value)])
 
 
-def exponential(first: float, factor: float, count: int) -> tuple[float, ...]:
+def exponential_buckets(first: float, factor: float, count: int) -> tuple[float, ...]:
     """Upper bounds of buckets, rounded as in Prometheus' Go client."""
     return tuple(accumulate(range(count - 1), lambda bound, _: bound * factor, initial=first))
 
@@ -51,7 +51,7 @@ class _Metric:
         self._name, self._help, self._labels, self._size = name, help, labels, size
         self._series: dict[tuple[str, ...], list[float]] = {}
 
-    def _numbers(self, values: tuple[str, ...]) -> list[float]:
+    def _series_for(self, values: tuple[str, ...]) -> list[float]:
         if (known := self._series.get(values)) is not None:
             return known
         if len(self._series) >= SERIES_MAX:
@@ -64,7 +64,7 @@ class _Metric:
 
     def start(self, *values: str) -> None:
         """Show a series with zeros. Otherwise `rate` and `increase` miss its first value."""
-        self._numbers(values)
+        self._series_for(values)
 
 
 class Counter(_Metric):
@@ -72,7 +72,7 @@ class Counter(_Metric):
         super().__init__(name, help, labels, 1)
 
     def increment(self, *values: str) -> None:
-        self._numbers(values)[0] += 1
+        self._series_for(values)[0] += 1
 
     def family(self) -> Family:
         return Family(
@@ -88,7 +88,7 @@ class Histogram(_Metric):
         self._bounds = bounds
 
     def observe(self, value: float, *values: str) -> None:
-        numbers = self._numbers(values)
+        numbers = self._series_for(values)
         numbers[bisect_left(self._bounds, value)] += 1
         numbers[-1] += value
 

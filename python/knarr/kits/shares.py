@@ -150,7 +150,7 @@ class FairRate:
             self.charge(time.thread_time() - began)
 
 
-class FairAmounts:
+class FairBudget:
     """A budget of `size`, such as bytes, of which one tenant gets at most `share`. When all of it is taken, each tenant
     still gets `minimum`."""
 

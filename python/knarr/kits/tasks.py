@@ -31,7 +31,7 @@ class TaskSet:
     def spawn(self, work: Coroutine[Any, Any, Any], name: str = "") -> asyncio.Task[Any]:
         task = asyncio.get_running_loop().create_task(work, name=f"{self._name}/{name}")
         self._tasks.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_task_done)
         return task
 
     def supervise(
@@ -45,7 +45,7 @@ class TaskSet:
         """Spawn a task that is restarted when it fails; see the function `supervise`."""
         return self.spawn(supervise(name, run, critical=critical, health=health), name)
 
-    def _done(self, task: asyncio.Task[Any]) -> None:
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("task failed", extra={"task": task.get_name(), "error": repr(error)}, exc_info=error)

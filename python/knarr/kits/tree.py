@@ -59,13 +59,13 @@ def directory(root: Path, parts: Iterable[str] = (), create_mode: int | None = N
             if part == ".." or "/" in part:
                 raise OSError(errno.EINVAL, "not a name in a directory", part)
             try:
-                current = _move(current, part)
+                current = _descend(current, part)
             except FileNotFoundError:
                 if create_mode is None:
                     raise
                 with suppress(FileExistsError):  # two pods may share a volume
                     os.mkdir(part, create_mode, dir_fd=current)
-                current = _move(current, part)
+                current = _descend(current, part)
                 os.fchown(current, -1, gid)
                 os.fchmod(current, create_mode)
         yield current
@@ -118,7 +118,7 @@ def walk(root: Path, enter: Callable[[Entry], bool] = lambda _: True) -> Iterato
                     continue
                 if not enter(entry):
                     continue
-                current = _move(current, name)
+                current = _descend(current, name)
             except _REPLACED:
                 continue
             levels.append(_Level(name, os.fstat(current), os.listdir(current)))
@@ -126,7 +126,7 @@ def walk(root: Path, enter: Callable[[Entry], bool] = lambda _: True) -> Iterato
         os.close(current)
 
 
-def _move(current: int, name: str) -> int:
+def _descend(current: int, name: str) -> int:
     """Open a directory in `current`, and close `current` if that succeeds."""
     inner = os.open(name, _DIRECTORY, dir_fd=current)
     os.close(current)

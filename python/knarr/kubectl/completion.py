@@ -74,7 +74,11 @@ def complete(
             line.flags.set(next(each for each in GLOBAL if each.name == "request-timeout"), _TIMEOUT)
         session = make(line)
         partial = current.removeprefix(prefix)
-        found = _values(session, flag, line) if flag else _words(session, " ".join(path), line, partial)
+        found = (
+            _complete_flag_value(session, flag, line)
+            if flag
+            else _complete_argument(session, " ".join(path), line, partial)
+        )
         return [(prefix + word, about) for word, about in found if word.startswith(partial)], path in ([], ["cp"])
     except (ApiError, CommandError, ConfigError, OSError):
         return [], False
@@ -90,12 +94,12 @@ def _pending_flag(flags: Sequence[Flag], before: Sequence[str], current: str) ->
     return next((flag for flag, both in names if last in both and last != "-"), None), ""
 
 
-def _values(session: Session, flag: Flag, line: Line) -> Candidates:
+def _complete_flag_value(session: Session, flag: Flag, line: Line) -> Candidates:
     match flag.name:
         case "namespace" | "namespaces":
-            return _names(session, "namespaces")
+            return _complete_names(session, "namespaces")
         case "context" | "cluster" | "user":
-            return _entries(session, f"{flag.name}s")
+            return _complete_config_entries(session, f"{flag.name}s")
         case "output":
             return [(name, "") for name in _FORMATS]
         case "container" if line.words:
@@ -105,33 +109,33 @@ def _values(session: Session, flag: Flag, line: Line) -> Candidates:
     return []
 
 
-def _words(session: Session, command: str, line: Line, current: str) -> Candidates:
+def _complete_argument(session: Session, command: str, line: Line, current: str) -> Candidates:
     group, _, name = command.partition(" ")
     if group == "config" and name in _ENTRIES:
-        return [] if line.words else _entries(session, _ENTRIES[name])
+        return [] if line.words else _complete_config_entries(session, _ENTRIES[name])
     if command == "completion":
         return [] if line.words else [(shell, "") for shell in ("bash", "fish", "powershell", "zsh")]
     if command == "explain":
-        return [] if line.words else _kinds(session)
+        return [] if line.words else _complete_kinds(session)
     if command not in _OBJECTS:
         return []
     kind, slash, _ = current.partition("/")
     if slash:
-        return ((f"{kind}/{word}", about) for word, about in _names(session, kind))
+        return ((f"{kind}/{word}", about) for word, about in _complete_names(session, kind))
     if _OBJECTS[command]:
-        return _names(session, _OBJECTS[command])
+        return _complete_names(session, _OBJECTS[command])
     if not line.words:
-        return _kinds(session)
-    return [] if "/" in line.words[0] else _names(session, line.words[0], known=line.words[1:])
+        return _complete_kinds(session)
+    return [] if "/" in line.words[0] else _complete_names(session, line.words[0], known=line.words[1:])
 
 
-def _kinds(session: Session) -> Iterator[tuple[str, str]]:
+def _complete_kinds(session: Session) -> Iterator[tuple[str, str]]:
     for each in session.served:
         if each.preferred and "get" in each.verbs:
             yield each.resource.group_resource, each.resource.kind
 
 
-def _names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[tuple[str, str]]:
+def _complete_names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[tuple[str, str]]:
     """The names of a kind's objects, except those already on the command line (`known`)."""
     served = session.kind(kind)
     place = Place(served, session.namespace if served.resource.namespaced else "")
@@ -140,7 +144,7 @@ def _names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[t
             yield item["metadata"]["name"], ""
 
 
-def _entries(session: Session, section: str) -> Candidates:
+def _complete_config_entries(session: Session, section: str) -> Candidates:
     return [(name, "") for name in sorted(Kubeconfigs(session).sections[section])]
 
 

@@ -55,7 +55,7 @@ def raise_all(errors: Sequence[Exception]) -> None:
         raise errors[0] if len(errors) == 1 else AggregateError(errors)
 
 
-def text(error: Exception) -> str:
+def format_for_user(error: Exception) -> str:
     """Format an error for the user. Source: kubectl `pkg/cmd/util/helpers.go`, checkErr."""
     if isinstance(error, AggregateError):
         return "".join(f"{_format_error(each)}\n" for each in error.errors)
@@ -84,11 +84,11 @@ def _format_error(error: Exception) -> str:
         case ApiError():
             return f"Error from server: {error.message}"
         case OSError() if error.filename:
-            return open_failure(error)
+            return format_open_error(error)
     return str(error)
 
 
-def open_failure(error: OSError) -> str:
+def format_open_error(error: OSError) -> str:
     """The message that Go prints when it cannot open a file."""
     return f"open {error.filename}: {(error.strerror or '').lower()}"
 

@@ -113,7 +113,7 @@ _SYNONYMS: Final = {"list": "get", "ps": "get", "rm": "delete"}
 _DISTANCE_MAX: Final = 2
 
 
-def explain(path: Sequence[str], command: Command | None, subcommands: Mapping[str, str]) -> str:
+def format_help(path: Sequence[str], command: Command | None, subcommands: Mapping[str, str]) -> str:
     """The help text. path: the program and the command's words. command None: the help of the program."""
     called = " ".join(path)
     parts = [command.help if command else "kubectl's commands, for any Kubernetes cluster."]
@@ -123,12 +123,12 @@ def explain(path: Sequence[str], command: Command | None, subcommands: Mapping[s
         width = max(map(len, subcommands)) + 2
         parts.append("\n".join(["Commands:", *(f"  {name:<{width}}{about}" for name, about in subcommands.items())]))
     if command is not None and command.flags:
-        parts.append("\n".join(["Flags:", *map(_flag, command.flags)]))
+        parts.append("\n".join(["Flags:", *map(_format_flag, command.flags)]))
     parts.append(f"Usage:\n  {called} {command.usage if command else 'COMMAND'}")
     return "\n\n".join([*parts, f'Use "{path[0]} options" for the flags of all commands.'])
 
 
-def _flag(flag: Flag) -> str:
+def _format_flag(flag: Flag) -> str:
     short = f"-{flag.short}, " if flag.short else "    "
     if isinstance(flag.default, float):
         default = f"{flag.default:g}s"
@@ -141,14 +141,15 @@ def suggestions(word: str, names: Iterable[str]) -> list[str]:
     """The commands that a word may have meant, the nearest first. The rule is that of spf13/cobra."""
     word = word.lower()
     distances = {
-        name: 0 if name.startswith(word) or _SYNONYMS.get(word) == name else _distance(word, name) for name in names
+        name: 0 if name.startswith(word) or _SYNONYMS.get(word) == name else _edit_distance(word, name)
+        for name in names
     }
     return sorted(
         (name for name, distance in distances.items() if distance <= _DISTANCE_MAX), key=distances.__getitem__
     )
 
 
-def _distance(left: str, right: str) -> int:
+def _edit_distance(left: str, right: str) -> int:
     """The number of letters to insert, delete or replace."""
     row = list(range(len(right) + 1))
     for index, letter in enumerate(left, 1):

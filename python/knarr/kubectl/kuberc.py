@@ -49,7 +49,7 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
     named, variable = _kuberc_flag(arguments), os.environ.get("KUBERC", "")
     if os.environ.get("KUBECTL_KUBERC", "").lower() == "false" or variable == "off":
         if named:
-            raise _failure(
+            raise _preferences_error(
                 "kuberc error disabling kuberc via KUBERC=off and passing kuberc flag are mutually exclusive"
             )
         return Preferences()
@@ -58,13 +58,13 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
         return _read(file)
     except (ValueError, OSError) as error:
         if named or variable:
-            raise error if isinstance(error, OSError) else _failure(f"kuberc error kuberc: {error}") from None
+            raise error if isinstance(error, OSError) else _preferences_error(f"kuberc error kuberc: {error}") from None
         if not quiet and os.path.exists(file):
             print(f"kuberc: no preferences loaded: {error}", file=sys.stderr)
         return Preferences()
 
 
-def _failure(reason: str) -> UnprefixedError:
+def _preferences_error(reason: str) -> UnprefixedError:
     return UnprefixedError(f"error occurred while applying preferences {reason}")
 
 
@@ -101,9 +101,9 @@ def _read(file: Path) -> Preferences:
     for each in document.get("aliases") or ():
         name = each.get("name") or ""
         if not re.fullmatch("[a-zA-Z]+", name):
-            raise _failure("invalid alias name, can only include alphabetical characters")
+            raise _preferences_error("invalid alias name, can only include alphabetical characters")
         if name in aliases:
-            raise _failure(f"duplicate alias name {name}")
+            raise _preferences_error(f"duplicate alias name {name}")
         before, after = each.get("prependArgs") or (), each.get("appendArgs") or ()
         aliases[name] = Alias(each.get("command") or "", before, after, pairs(each))
     return Preferences(aliases, [(each.get("command") or "", pairs(each)) for each in document.get(defaults) or ()])
@@ -122,10 +122,12 @@ def set_defaults(line: Line, flags: Sequence[Flag], options: Options) -> None:
     for name, value in [option for option in options if not line.flags.is_given(option[0])]:
         flag = next((flag for flag in flags if flag.name == name), None)
         if name.startswith("-"):
-            raise _failure(f"flag name {name} should be in long form without dashes")
+            raise _preferences_error(f"flag name {name} should be in long form without dashes")
         if flag is None:
-            raise _failure(f"invalid flag {name} for command {command}")
+            raise _preferences_error(f"invalid flag {name} for command {command}")
         try:
             line.flags.set(flag, value)
         except ValueError as error:
-            raise _failure(f"could not apply value {value} to flag {name} in command {command}: {error}") from None
+            raise _preferences_error(
+                f"could not apply value {value} to flag {name} in command {command}: {error}"
+            ) from None

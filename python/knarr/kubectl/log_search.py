@@ -10,7 +10,7 @@ from knarr.client.log_search import LogLine, LogNotice, PartialResult, nanosecon
 from knarr.client.wire import each
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.remote.streams import put
+from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
 from knarr.logs.query import COMPONENTS, LogQuery
 
@@ -45,10 +45,10 @@ def is_search(flags: Flags) -> bool:
 
 
 def run_search(session: Session, line: Line) -> None:
-    _check(line)
+    _validate_flags(line)
     printer = _Printer(session, terminal=sys.stdout.isatty())
     try:
-        for item in each(search(session.http, _query(session, line))):
+        for item in each(search(session.http, _build_query(session, line))):
             if isinstance(item, LogNotice):
                 session.warn(escape(f"Warning: {item}"))
             else:
@@ -61,7 +61,7 @@ def run_search(session: Session, line: Line) -> None:
         session.warn("No lines found.")
 
 
-def _check(line: Line) -> None:
+def _validate_flags(line: Line) -> None:
     flags, words = line.flags, line.words
     if name := next((name for name in _KUBECTL_ONLY if flags.is_given(name)), None):
         raise CommandError(f"--{name} cannot be used in a search")
@@ -89,7 +89,7 @@ def _check(line: Line) -> None:
         raise CommandError("--limit must be greater than 0")
 
 
-def _query(session: Session, line: Line) -> LogQuery:
+def _build_query(session: Session, line: Line) -> LogQuery:
     flags, words = line.flags, line.words
     since = nanoseconds("--since-time", flags.since_time or flags.since or None)
     until = nanoseconds("--until", flags.until if flags.is_given("until") else None)
@@ -125,20 +125,20 @@ class _Printer:
     def __init__(self, session: Session, *, terminal: bool) -> None:
         flags = session.flags
         self._warn, self._terminal = session.warn, terminal
-        self._format = self._json if flags.output else self._text
+        self._format = self._format_json if flags.output else self._format_text
         self._prefix, self._timestamps, self._namespaces = flags.prefix, flags.timestamps, flags.all_namespaces
         self.has_printed = False
 
     def print(self, records: list[bytes]) -> None:
-        put(b"\n".join([*map(self._format, records), b""]))
+        write_unbuffered(b"\n".join([*map(self._format, records), b""]))
         self.has_printed = True
 
-    def _json(self, record: bytes) -> bytes:
+    def _format_json(self, record: bytes) -> bytes:
         if not self._terminal:
             return record
         return _CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", record.decode(errors="replace")).encode()
 
-    def _text(self, record: bytes) -> bytes:
+    def _format_text(self, record: bytes) -> bytes:
         line = LogLine.decode(record)
         if line.truncated:
             self._warn(escape(f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut"))

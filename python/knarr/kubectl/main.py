@@ -18,9 +18,9 @@ from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kubectl import commands, kuberc, plugins
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, text
+from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, format_for_user
 from knarr.kubectl.flags import Flag, parse
-from knarr.kubectl.help import KUBECTL_ORDER, explain, suggestions
+from knarr.kubectl.help import KUBECTL_ORDER, format_help, suggestions
 from knarr.kubectl.session import GLOBAL, Fallback, Session
 
 _COMPLETE: Final = "__complete"
@@ -50,13 +50,13 @@ def _command_name(module: str) -> str:
 
 def is_command(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is one of kubectl's commands."""
-    at = _command_at(arguments, commands)
+    at = _command_index(arguments, commands)
     return at is not None and arguments[at] in (*names(), _COMPLETE)
 
 
 def is_alias(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is an alias from the user's kuberc."""
-    at = _command_at(arguments, commands)
+    at = _command_index(arguments, commands)
     try:
         return at is not None and arguments[at] in kuberc.load(arguments, quiet=True).aliases
     except (CommandError, OSError):
@@ -85,7 +85,7 @@ def main(
         return 128 + signal.SIGINT
     except (CommandError, InputError, ApiError, ConfigError, AggregateError, OSError) as error:
         sys.stdout.flush()
-        said = text(error)
+        said = format_for_user(error)
         print(said, end="" if said.endswith("\n") else "\n", file=sys.stderr)
         return error.exit_code if isinstance(error, CommandError) else 1
 
@@ -97,7 +97,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
     alias = _expand_alias(arguments, preferences)
     names_, command, package = _pop_command(arguments)
     path = [program, *names_]
-    unknown = _command_at(arguments, package, command.flags if command else ())
+    unknown = _command_index(arguments, package, command.flags if command else ())
     if names_ in ([], ["create"]) and unknown == 0:
         plugins.run([*names_, *arguments])
     if package is not None and unknown is not None and (command is None or command.run is None):
@@ -106,11 +106,13 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
         wanted = not arguments or any(word in ("-h", "--help") for word in arguments)
         if not wanted:
             parse([*GLOBAL, _HELP], arguments, command=" ".join(path))
-        return _explain(path, command, package)
+        return _print_help(path, command, package)
     line = parse([*command.flags, *GLOBAL, _HELP], arguments, command=" ".join(path))
     if line.flags.help:
-        return _explain(path, command, package)
-    kuberc.set_defaults(line, [*command.flags, *GLOBAL], alias.options if alias else _defaults(preferences, names_))
+        return _print_help(path, command, package)
+    kuberc.set_defaults(
+        line, [*command.flags, *GLOBAL], alias.options if alias else _default_options(preferences, names_)
+    )
     line.check_required(command.flags)
     if "kustomize" in line.flags and line.flags.kustomize:
         from knarr.kubectl.resource.builder import use_kustomization
@@ -128,7 +130,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
 
 def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kuberc.Alias | None:
     """Replace an alias in the arguments by what it stands for. No alias hides a command."""
-    at = _command_at(arguments, commands) if preferences.aliases else None
+    at = _command_index(arguments, commands) if preferences.aliases else None
     if at is None or arguments[at] in names() or (alias := preferences.aliases.get(arguments[at])) is None:
         return None
     if not _pop_command(alias.command.split())[0]:
@@ -137,7 +139,7 @@ def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kube
     return alias
 
 
-def _defaults(preferences: kuberc.Preferences, path: list[str]) -> kuberc.Options:
+def _default_options(preferences: kuberc.Preferences, path: list[str]) -> kuberc.Options:
     options: list[tuple[str, str]] = []
     for command, defaults in preferences.defaults:
         words = command.split()
@@ -153,8 +155,10 @@ def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, Modul
     commands, if it may have some."""
     package: ModuleType | None = commands
     path, command = list[str](), None
-    while package is not None and (at := _command_at(arguments, package, command.flags if command else ())) is not None:
-        module = _find(package, arguments[at])
+    while (
+        package is not None and (at := _command_index(arguments, package, command.flags if command else ())) is not None
+    ):
+        module = _find_command_module(package, arguments[at])
         if module is None:
             break
         command = module.COMMAND
@@ -173,7 +177,7 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
     found: list[tuple[str, str]] = []
     files = False
     flags = command.flags if command else ()
-    if package is not None and _command_at([*before, current], package, flags) == len(before):
+    if package is not None and _command_index([*before, current], package, flags) == len(before):
         known = {name: _summary(package, name) for name in names(package)} | ({} if path else dict(others))
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
@@ -182,11 +186,11 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
 
 
 def _summary(package: ModuleType, name: str) -> str:
-    help_: str = _module(package, name).COMMAND.help
+    help_: str = _import_command(package, name).COMMAND.help
     return help_.partition(". ")[0].rstrip(".")
 
 
-def _command_at(arguments: Sequence[str], package: ModuleType | None, flags: Sequence[Flag] = ()) -> int | None:
+def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: Sequence[Flag] = ()) -> int | None:
     """The position of the first word that is neither a flag nor the value of one. flags: those of the command so far,
     so that `create -f deployment` creates what is in the file. Any other flag belongs to a later word, and takes a
     value unless one of the package's commands follows: `-o wide get`, `-A get`."""
@@ -206,18 +210,18 @@ def _command_at(arguments: Sequence[str], package: ModuleType | None, flags: Seq
     return None
 
 
-def _find(package: ModuleType, word: str) -> ModuleType | None:
+def _find_command_module(package: ModuleType, word: str) -> ModuleType | None:
     """The module of a command, by its name or an alias."""
     known = names(package)
     if word in known:
-        return _module(package, word)
+        return _import_command(package, word)
     if package is commands:  # top-level commands have no aliases, and importing them all is slow
         return None
-    modules = (_module(package, name) for name in known)
+    modules = (_import_command(package, name) for name in known)
     return next((module for module in modules if word in module.COMMAND.aliases), None)
 
 
-def _module(package: ModuleType, name: str) -> ModuleType:
+def _import_command(package: ModuleType, name: str) -> ModuleType:
     return importlib.import_module(f"{package.__name__}.{_module_names(package)[name]}")
 
 
@@ -230,5 +234,5 @@ def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageEr
     return UsageError(f"{said}\n\nDid you mean this?{hint}\n" if near else said)
 
 
-def _explain(path: list[str], command: Command | None, package: ModuleType | None) -> None:
-    print(explain(path, command, {name: _summary(package, name) for name in names(package)} if package else {}))
+def _print_help(path: list[str], command: Command | None, package: ModuleType | None) -> None:
+    print(format_help(path, command, {name: _summary(package, name) for name in names(package)} if package else {}))

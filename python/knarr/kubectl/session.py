@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from knarr.client.discovery import Served, discover, find_by_name
-from knarr.client.errors import ApiError, of_status
+from knarr.client.errors import ApiError, error_from_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
@@ -120,7 +120,7 @@ class Session:
     def connection(self) -> Connection:
         flags = self.flags
         path = flags.kubeconfig or None
-        names = {name: self._global(name) for name in ("cluster", "user")}
+        names = {name: self._global_flag(name) for name in ("cluster", "user")}
         try:
             found = connect(path, flags.context, **names)
         except NoContextError as error:
@@ -154,20 +154,20 @@ class Session:
         if context and all(entry.get("name") != context for entry in entries):
             raise UnprefixedError(f"Error in configuration: context was not found for specified context: {context}")
 
-    def _global(self, name: str) -> Any:
+    def _global_flag(self, name: str) -> Any:
         """The value of a global flag. A command's own flag may hide it, as in `create rolebinding --user`."""
         return self.flags.value_of(_GLOBAL_BY_NAME[name])
 
     def _with_credentials(self, connection: Connection) -> Connection:
-        certificate, key, ca = map(self._global, ("client-certificate", "client-key", "certificate-authority"))
+        certificate, key, ca = map(self._global_flag, ("client-certificate", "client-key", "certificate-authority"))
         if bool(certificate) != bool(key):
             raise CommandError("--client-certificate and --client-key must be specified together")
         if ca and self.flags.insecure_skip_tls_verify:
             raise CommandError("specifying a root certificates file with the insecure flag is not allowed")
-        if username := self._global("username"):
+        if username := self._global_flag("username"):
             if self.flags.token:
                 raise CommandError("more than one authentication method found; found [token basicAuth]")
-            connection = replace(connection.with_token(""), basic=f"{username}:{self._global('password')}")
+            connection = replace(connection.with_token(""), basic=f"{username}:{self._global_flag('password')}")
         if certificate:
             pair = Path(certificate).read_bytes(), Path(key).read_bytes()
             connection = replace(connection, certificate=pair[0], key=pair[1], files=(certificate, key), exec=None)
@@ -177,7 +177,7 @@ class Session:
     def http(self) -> HttpClient:
         client = self.client(Blocking())
         client.timeout_seconds = self._timeout or client.timeout_seconds
-        if self._global("match-server-version"):
+        if self._global_flag("match-server-version"):
             version = finish(client.call("GET", "/version"))["gitVersion"]
             if version.partition("+")[0] != VERSION:
                 raise CommandError(f"server version ({version}) differs from client version ({VERSION})")
@@ -186,7 +186,7 @@ class Session:
     def client(self, wire: Wire | None = None) -> HttpClient:
         """A new client. wire None: for commands that do several things at once, with asyncio."""
         client = HttpClient(self.connection, user_agent="kubectl/v1.34 (knarr)", field_manager="kubectl", wire=wire)
-        if self._global("v") >= _REQUEST_LOG_LEVEL:
+        if self._global_flag("v") >= _REQUEST_LOG_LEVEL:
             from knarr.kubectl.request_log import RequestLog
 
             client.wire = RequestLog(client.wire, self.connection.servers[0], self.warn)
@@ -207,7 +207,7 @@ class Session:
 
     def check_warnings(self) -> None:
         """Raises CommandError with --warnings-as-errors, if the server has sent some."""
-        if self._warnings and self._global("warnings-as-errors"):
+        if self._warnings and self._global_flag("warnings-as-errors"):
             raise CommandError(f"{self._warnings} warning{'s' if self._warnings > 1 else ''} received")
 
     def ask(
@@ -266,7 +266,7 @@ class Session:
         for line in self.lines(path, wanted, accept=accept):
             change = json.loads(line)
             if change["type"] == "ERROR":
-                raise of_status(change["object"])
+                raise error_from_status(change["object"])
             if change["type"] != "BOOKMARK":
                 yield change["type"], change["object"]
 

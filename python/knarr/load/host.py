@@ -17,7 +17,7 @@ from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
-_STREAMS: Final = 100  # requests and watches per connection
+_STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
 _CPU_SATURATION: Final = 0.95  # of all cores
 _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
@@ -62,15 +62,15 @@ def connection_budget(nodes: int, watches: int, others: int) -> int:
     per node. others: additional watches. Raises the limit of open files as far as possible, and Refusal if that is not
     enough."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    least = -(-nodes * (watches + 1) // _STREAMS)
-    needed = _RESERVED_FILES + least + others // _STREAMS
+    least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
+    needed = _RESERVED_FILES + least + others // _STREAMS_PER_CONNECTION
     if hard != resource.RLIM_INFINITY:
         if hard < needed:
             hint = f"use ulimit -n {needed}, or fewer nodes or watches"
             raise Refusal(f"this run needs {needed} open files, but the limit is {hard}", hint)
         if soft < hard:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        free = hard - _RESERVED_FILES - others // _STREAMS
+        free = hard - _RESERVED_FILES - others // _STREAMS_PER_CONNECTION
     else:
         free = nodes
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed + nodes), hard))

@@ -23,34 +23,40 @@ svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; fon
 """
 
 
-def page(result: Result) -> str:
+def render_page(result: Result) -> str:
     calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(_call_row, result["calls"])]
     steps = [
         (str(number), step["step"], str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
         for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
     ]
     parts = [
-        _verdict(result),
-        *(f"<p>{escape(line)}</p>" for line in report.remarks(result)[1 + len(report.reasons(result)) :]),
-        _table(calls),
-        f"<h2>Steps</h2>{_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
-        _plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
-        _plots("Requests begun in each second", [result], partial(_call_series, column=1), "", logarithmic=True),
+        _render_verdict(result),
+        *(f"<p>{escape(line)}</p>" for line in report.remarks(result)[1 + len(report.miss_reasons(result)) :]),
+        _render_table(calls),
+        f"<h2>Steps</h2>{_render_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
+        _render_plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
+        _render_plots("Requests begun in each second", [result], partial(_call_series, column=1), "", logarithmic=True),
     ]
     if result["processes"]:
         head = ("Process", "CPU", "Cores", "Most cores", "Most memory")
         parts += [
-            f"<h2>Processes</h2>{_table([head, *map(report.usage_cells, result['processes'])])}",
+            f"<h2>Processes</h2>{_render_table([head, *map(report.usage_cells, result['processes'])])}",
             *_usage_plots([result]),
         ]
     if result["served"]:
-        parts += ["<h2>By the server's own metrics</h2>", _table([calls[0], *map(_call_row, result["served"])])]
+        parts += ["<h2>By the server's own metrics</h2>", _render_table([calls[0], *map(_call_row, result["served"])])]
     return _document(f"knarr load {result['scenario']}", parts)
 
 
 def comparison_page(one: Result, other: Result) -> str:
-    parts = [_verdict(one, "A: "), _verdict(other, "B: "), *map(_table, report.comparison(one, other))]
-    parts.append(_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True))
+    parts = [
+        _render_verdict(one, "A: "),
+        _render_verdict(other, "B: "),
+        *map(_render_table, report.comparison(one, other)),
+    ]
+    parts.append(
+        _render_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True)
+    )
     parts += _usage_plots([one, other])
     return _document("knarr load compare", parts)
 
@@ -60,9 +66,9 @@ def _document(title: str, parts: Iterable[str]) -> str:
     return f"{head}<h1>{escape(title)}</h1>{''.join(parts)}</html>\n"
 
 
-def _verdict(result: Result, side: str = "") -> str:
+def _render_verdict(result: Result, side: str = "") -> str:
     verdict = report.verdict(result)
-    lines = [*report.reasons(result), f"{report.subject(result)}, from {result['began']}"]
+    lines = [*report.miss_reasons(result), f"{report.describe_run(result)}, from {result['began']}"]
     return (
         f'<div class="verdict{"" if result["held"] else " missed"}">'
         f"<strong>{side}{escape(verdict[0].upper() + verdict[1:])}</strong>"
@@ -71,12 +77,12 @@ def _verdict(result: Result, side: str = "") -> str:
 
 
 def _call_row(row: dict[str, Any]) -> tuple[str, ...]:
-    times = map(report.milliseconds, (row["p50_ms"], row["p99_ms"]))
+    times = map(report.format_latency, (row["p50_ms"], row["p99_ms"]))
     counts = str(row["count"]), str(row.get("failed", ""))
-    return report.name(row), *counts, *times, report.seconds(row["limit_ms"]), report.level(row)
+    return report.call_name(row), *counts, *times, report.format_limit(row["limit_ms"]), report.format_slo_status(row)
 
 
-def _table(rows: Sequence[Sequence[str]]) -> str:
+def _render_table(rows: Sequence[Sequence[str]]) -> str:
     """The first row is the header."""
 
     def cell(text: str) -> str:
@@ -88,7 +94,8 @@ def _table(rows: Sequence[Sequence[str]]) -> str:
 
 def _call_series(result: Result, column: int, *, limits: bool = False) -> list[Series]:
     return [
-        Series(report.name(row), _points(row, column), row["limit_ms"] if limits else None) for row in result["calls"]
+        Series(report.call_name(row), _points(row, column), row["limit_ms"] if limits else None)
+        for row in result["calls"]
     ]
 
 
@@ -97,13 +104,13 @@ def _usage_plots(results: Sequence[Result]) -> list[str]:
         return [Series(row["process"], _points(row, column)) for row in result["processes"]]
 
     return [
-        _plots(f"{what} of each process", results, partial(series, column), unit)
+        _render_plots(f"{what} of each process", results, partial(series, column), unit)
         for what, column, unit in (("CPU", 1, "cores"), ("Memory", 2, "MiB"))
         if any(result["processes"] for result in results)
     ]
 
 
-def _plots(
+def _render_plots(
     title: str,
     results: Sequence[Result],
     series: Callable[[Result], list[Series]],

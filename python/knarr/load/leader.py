@@ -10,7 +10,7 @@ from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import did_you_mean
 from knarr.cluster.refusal import Refusal
-from knarr.load.processes import KNOWN_ROLES, RoleProcess, address_of, control_plane, listener, role_of
+from knarr.load.processes import KNOWN_ROLES, RoleProcess, address_of, find_control_plane, listener_pid, role_of
 
 LEADER: Final = "leader"
 _MEMBERS: Final = "/knarr/v1/members"
@@ -25,7 +25,7 @@ async def members(client: HttpClient) -> list[dict[str, Any]]:
     return found
 
 
-async def addresses(client: HttpClient) -> list[tuple[str, int]]:
+async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
     """The control plane's addresses: those of its servers, and those for replication between masters."""
     found = [address_of(server) for server in client.connection.servers]
     for member in await members(client):
@@ -42,13 +42,13 @@ async def find(client: HttpClient, word: str) -> RoleProcess:
     if word == LEADER:
         host, _, port = leading.rpartition(":")
         place = (host.strip("[]"), int(port)) if host and len(several) > 1 else address_of(client.connection.servers[0])
-        pid = await asyncio.to_thread(listener, *place)
+        pid = await asyncio.to_thread(listener_pid, *place)
         role = role_of(pid) if pid else ""
         if pid is None or role not in KNOWN_ROLES:
             what = f"process {pid} is not a cluster's server" if pid else "it is not on this machine"
             raise Refusal(f"the leader cannot be killed: {what}", "run this on the servers' machine, as their user")
         return RoleProcess(role, pid)
-    found = await asyncio.to_thread(control_plane, await addresses(client))
+    found = await asyncio.to_thread(find_control_plane, await control_plane_addresses(client))
     named = [each for each in found if each.role == word and each.role in KNOWN_ROLES]
     if not named:
         roles = sorted({each.role for each in found if each.role in KNOWN_ROLES})

@@ -10,7 +10,7 @@ from typing import Final
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.cluster.api.masters import addresses, api_address
+from knarr.cluster.api.masters import api_address, ready_addresses
 from knarr.load.host import is_local
 from knarr.load.leader import members
 
@@ -36,7 +36,7 @@ async def _list_masters(client: HttpClient) -> list[str]:
     if len(own) > 1:
         return own
     try:
-        return addresses(json.loads(await client.request("GET", _SLICE)))
+        return ready_addresses(json.loads(await client.request("GET", _SLICE)))
     except ApiError:
         return []
 

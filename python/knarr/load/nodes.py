@@ -101,7 +101,7 @@ class HollowNodes:
         if self._agent:
             paths = [path.format(name=f"{self.prefix}$N") for path in AGENT_WATCHES]
         else:
-            paths = [path async for path in self._paths()] if self._watches > 1 else []
+            paths = [path async for path in self._watch_paths()] if self._watches > 1 else []
         self._core = _core.HollowNodes(
             self._client.transport,
             name=f"{self.prefix}$N",
@@ -114,7 +114,7 @@ class HollowNodes:
         if clock.ahead():
             self._core.advance(clock.ahead())
 
-    async def _paths(self) -> AsyncIterator[str]:
+    async def _watch_paths(self) -> AsyncIterator[str]:
         """The paths that a node watches besides its pods. Kinds that are not served are replaced by ConfigMaps."""
         kinds, left = Kinds(self._client, ""), self._watches - 1
         for word, selector in _KUBELET_WATCHES[:left]:

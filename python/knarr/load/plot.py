@@ -8,7 +8,7 @@ from html import escape
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from knarr.load.report import Result, seconds
+from knarr.load.report import Result, format_limit
 
 _WIDTH, _LEFT, _RIGHT = 960, 84, 936
 _AREA_HEIGHT: Final = 240
@@ -46,7 +46,7 @@ def plot(
     def x(at: float) -> float:
         return round(_LEFT + at / end * (_RIGHT - _LEFT), 1)
 
-    labels = _moment_labels(result, x)
+    labels = _timeline_labels(result, x)
     top = _LINE_HEIGHT * (max((row for _, row, _, _ in labels), default=0) + 2)
     bottom = top + _AREA_HEIGHT
 
@@ -57,50 +57,52 @@ def plot(
     parts = []
     for tick in ticks:
         parts.append(f'<path d="M{_LEFT} {y(tick)}H{_RIGHT}" stroke="#e4e4e4"/>')
-        parts.append(_text(_LEFT - 6, y(tick) + 4, f"{tick:g} {unit}", anchor="end"))
-    parts += [_text(x(at), bottom + 18, f"{at:g} s", anchor="middle") for at in _linear_ticks(end) if at <= end]
+        parts.append(_svg_text(_LEFT - 6, y(tick) + 4, f"{tick:g} {unit}", anchor="end"))
+    parts += [_svg_text(x(at), bottom + 18, f"{at:g} s", anchor="middle") for at in _linear_ticks(end) if at <= end]
     for at, row, text, color in labels:
-        baseline, overflows = _LINE_HEIGHT * (row + 1), at + _width(text) > _WIDTH
+        baseline, overflows = _LINE_HEIGHT * (row + 1), at + _text_width(text) > _WIDTH
         parts.append(f'<path d="M{at} {baseline + 3}V{bottom}" stroke="{color}" stroke-dasharray="3" opacity=".6"/>')
-        parts.append(_text(at, baseline, text, color, "end" if overflows else "start"))
+        parts.append(_svg_text(at, baseline, text, color, "end" if overflows else "start"))
     for limit in limits:
         parts.append(f'<path d="M{_LEFT} {y(limit)}H{_RIGHT}" stroke="{_RED}"/>')
-        parts.append(_text(_RIGHT, y(limit) + 13, f"limit {seconds(limit)}", _RED, "end"))
+        parts.append(_svg_text(_RIGHT, y(limit) + 13, f"limit {format_limit(limit)}", _RED, "end"))
     left, baseline = 0.0, bottom + 44
     for each in series:
         number = names.index(each.name)
         for has_failed, part in groupby(each.points, lambda point: point[1] is None):  # a failure interrupts the line
             if has_failed:
-                parts += [_text(x(at), top + 5, "✕", _RED, "middle") for at, _ in part]
+                parts += [_svg_text(x(at), top + 5, "✕", _RED, "middle") for at, _ in part]
             else:
                 shown = [(at, value) for at, value in part if value is not None and (value or not logarithmic)]
-                parts += _line(number, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown])
-        name = f"{each.name} (limit {seconds(each.limit)})" if each.limit else each.name
-        if left + 40 + _width(name) > _WIDTH:
+                parts += _draw_series(
+                    number, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown]
+                )
+        name = f"{each.name} (limit {format_limit(each.limit)})" if each.limit else each.name
+        if left + 40 + _text_width(name) > _WIDTH:
             left, baseline = 0.0, baseline + _LINE_HEIGHT + 4
         key = [(left + offset, baseline - 4.0, name) for offset in (6, 30)]
-        parts += [*_line(number, key), _text(left + 40, baseline, name)]
-        left += 50 + _width(name)
+        parts += [*_draw_series(number, key), _svg_text(left + 40, baseline, name)]
+        left += 50 + _text_width(name)
     return f'<svg viewBox="0 0 {_WIDTH} {baseline + 8}" role="img">{"".join(parts)}</svg>'
 
 
-def _moment_labels(result: Result, x: Scale) -> list[tuple[float, int, str, str]]:
+def _timeline_labels(result: Result, x: Scale) -> list[tuple[float, int, str, str]]:
     """Position, row, text and color of each step and fault. A step for which no row has room gets only its number."""
     steps = sorted(result["steps"], key=lambda step: step["at"])
     moments = [(step["at"], f"{number} {step['step']}", "#555") for number, step in enumerate(steps, 1)]
     moments += [(fault["at"], fault["fault"], _RED) for fault in result["faults"]]
     ends, labels = [-math.inf] * (_LABEL_ROWS_MAX + 1), []
     for at, text, color in sorted(moments, key=lambda moment: moment[0]):
-        left = x(at) - _width(text) if x(at) + _width(text) > _WIDTH else x(at)
+        left = x(at) - _text_width(text) if x(at) + _text_width(text) > _WIDTH else x(at)
         row = next((row for row in range(_LABEL_ROWS_MAX) if ends[row] <= left), _LABEL_ROWS_MAX)
         if row == _LABEL_ROWS_MAX and color != _RED:
             left, text = x(at), text.partition(" ")[0] if ends[row] <= x(at) else ""
-        ends[row] = max(ends[row], left + _width(text))
+        ends[row] = max(ends[row], left + _text_width(text))
         labels.append((x(at), row, text, color))
     return labels
 
 
-def _line(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
+def _draw_series(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
     """Draw one series. points: x, y, tooltip."""
     stroke, style = f'fill="none" stroke="{_COLORS[number % len(_COLORS)]}" stroke-width="1.5"', number % len(_DASHES)
     path = " ".join(f"{x},{y}" for x, y, _ in points)
@@ -109,11 +111,11 @@ def _line(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[s
         yield f'<circle cx="{x}" cy="{y}" r="{_RADII[style]}" {stroke}><title>{escape(tooltip)}</title></circle>'
 
 
-def _text(x: float, y: float, text: str, color: str = "#222", anchor: str = "start") -> str:
+def _svg_text(x: float, y: float, text: str, color: str = "#222", anchor: str = "start") -> str:
     return f'<text x="{x}" y="{y}" fill="{color}" text-anchor="{anchor}">{escape(text)}</text>'
 
 
-def _width(text: str) -> float:
+def _text_width(text: str) -> float:
     return _LETTER_WIDTH * (len(text) + 1)
 
 

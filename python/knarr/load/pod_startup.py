@@ -29,7 +29,7 @@ class StartupTracker:
         if key not in self._early:
             self._sent[key] = at
         elif (ready := self._early.pop(key)) is not None:
-            self._add(at, ready)
+            self._record_startup(at, ready)
 
     def poll(self) -> None:
         """Process the events of the watch."""
@@ -39,7 +39,7 @@ class StartupTracker:
             if began is None:
                 self._early[key] = None if ready is None else now - ready
             elif ready is not None:
-                self._add(began, now - ready)
+                self._record_startup(began, now - ready)
 
     def end(self) -> int:
         """The run ends: pods that have waited too long count as failed. Returns how many are still waiting."""
@@ -51,5 +51,5 @@ class StartupTracker:
                 self._recorder.add(_START, began, FAILED)
         return len(self._sent) + len(waiting)
 
-    def _add(self, began: float, ready: float) -> None:
+    def _record_startup(self, began: float, ready: float) -> None:
         self._recorder.add(_START, began, max(0.0, ready - began - self._given))

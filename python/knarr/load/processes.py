@@ -69,7 +69,7 @@ def _parent(pid: int) -> int:
     return int((_PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[1])
 
 
-def _link(pid: int, name: str) -> str:
+def _read_proc_link(pid: int, name: str) -> str:
     return os.readlink(_PROC / str(pid) / name)
 
 
@@ -77,7 +77,7 @@ def _pids() -> Iterator[int]:
     return (int(each.name) for each in _PROC.glob("[0-9]*"))
 
 
-def _endpoint(text: str) -> Endpoint:
+def _parse_endpoint(text: str) -> Endpoint:
     host, _, port = text.partition(":")
     packed = b"".join(bytes.fromhex(host[at : at + 8])[::-1] for at in range(0, len(host), 8))
     address = ip_address(packed)
@@ -89,7 +89,7 @@ def _sockets(pid: int, port: int | None = None) -> list[_Socket]:
     tables = (table for name in ("tcp", "tcp6") if (table := _PROC / str(pid) / "net" / name).exists())
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
     return [
-        _Socket(_endpoint(row[1]), _endpoint(row[2]), row[3] == _TCP_LISTEN, f"socket:[{row[9]}]")
+        _Socket(_parse_endpoint(row[1]), _parse_endpoint(row[2]), row[3] == _TCP_LISTEN, f"socket:[{row[9]}]")
         for row in rows
         if port is None or row[1].endswith(f":{port:04X}")
     ]
@@ -105,21 +105,21 @@ def _open_files(pid: int) -> set[str]:
     return links
 
 
-def _namespaces() -> dict[str, list[int]]:
+def _pids_by_netns() -> dict[str, list[int]]:
     """The processes that we may inspect, by network namespace."""
     members: dict[str, list[int]] = {}
     for pid in _pids():
         with suppress(OSError):
-            members.setdefault(_link(pid, "ns/net"), []).append(pid)
+            members.setdefault(_read_proc_link(pid, "ns/net"), []).append(pid)
     return members
 
 
 def _reached_namespace(address: str, port: int) -> list[int]:
     """The processes of the network namespace in which our connections to an address arrive. The same address may exist
     in several of them, and on another machine, so this looks for the far end of a real connection."""
-    namespaces = _namespaces()
+    namespaces = _pids_by_netns()
     if ip_address(address).is_loopback or ip_address(address).is_unspecified:
-        return namespaces[_link(os.getpid(), "ns/net")]
+        return namespaces[_read_proc_link(os.getpid(), "ns/net")]
     with suppress(OSError), socket.create_connection((address, port), _CONNECT_SECONDS) as probe:
         host, own_port = probe.getsockname()[:2]
         ends = (ip_address(address), port), (ip_address(host), own_port)
@@ -130,7 +130,7 @@ def _reached_namespace(address: str, port: int) -> list[int]:
     return []
 
 
-def listener(address: str, port: int) -> int | None:
+def listener_pid(address: str, port: int) -> int | None:
     """The pid of the process that accepts our connections to an address; None if it is not on this machine, or we may
     not inspect it."""
     members = _reached_namespace(address, port)
@@ -152,11 +152,11 @@ def address_of(url: str) -> tuple[str, int]:
     return str(socket.getaddrinfo(parts.hostname, port, type=socket.SOCK_STREAM)[0][4][0]), port
 
 
-def control_plane(addresses: Iterable[tuple[str, int]]) -> list[RoleProcess]:
+def find_control_plane(addresses: Iterable[tuple[str, int]]) -> list[RoleProcess]:
     """The processes that serve these addresses, and the other processes of their cluster."""
     found: dict[int, str] = {}
     for address, port in addresses:
-        pid = listener(address, port)
+        pid = listener_pid(address, port)
         if pid is None or pid in found:
             continue
         with suppress(OSError):
@@ -176,7 +176,7 @@ def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
     with suppress(OSError):
         is_supervised = any(Path(word).name == "knarr" for word in _command_line(parent)[:3])
     siblings = {}
-    for pid in _namespaces().get(_link(server, "ns/net"), ()):
+    for pid in _pids_by_netns().get(_read_proc_link(server, "ns/net"), ()):
         with suppress(OSError):
             role = role_of(pid)
             if role in roles and ((is_supervised and _parent(pid) == parent) or peers & _open_files(pid)):
@@ -184,7 +184,7 @@ def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
     return siblings
 
 
-class Meter:
+class ProcessMeter:
     """CPU time and memory of processes during a run."""
 
     def __init__(self, began: float) -> None:

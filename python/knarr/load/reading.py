@@ -17,11 +17,11 @@ _FLOAT: Final = r"([-+]?[0-9][0-9_]*\.[0-9_]*|\.[0-9][0-9_]*)([eE][-+][0-9]+)?"
 
 def read(text: bytes) -> list[Any]:
     """The documents that are not empty. Raises FileError."""
-    builder = Builder(_scalar, _reject_duplicate, last_merge_wins=True)
+    builder = Builder(_parse_scalar, _reject_duplicate, last_merge_wins=True)
     return [builder.build(root) for root in syntax_trees(text)]
 
 
-def _scalar(node: YamlNode) -> Any:
+def _parse_scalar(node: YamlNode) -> Any:
     if node.plain and node.tag is None and re.fullmatch(r"[-+]?[1-9][0-9]{0,99}", node.text):
         return int(node.text)  # also beyond 64 bits
     if node.plain and re.fullmatch(r"[-+]?\.(inf|Inf|INF)", node.text):

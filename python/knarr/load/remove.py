@@ -32,14 +32,14 @@ async def remove(
     cluster-scoped kinds that the run created. Raises Refusal with the command to run later."""
     places = [(NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {NAMESPACES, NODES}, key=str))]
     for resource, namespace in places:
-        await _sweep_all(client, steps, resource, namespace, say)
+        await _delete_until_gone(client, steps, resource, namespace, say)
     if nodes is None:
         return
     nodes.stop()
     for resource, namespace in ((NODES, ""), (LEASES, _LEASE_NAMESPACE)):
         if nodes.count:
             await _delete_numbered(client, f"{resource.path(namespace)}/{nodes.prefix}$N", nodes.count)
-        await _sweep_all(client, steps, resource, namespace, say)
+        await _delete_until_gone(client, steps, resource, namespace, say)
 
 
 async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
@@ -55,13 +55,15 @@ async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
         volley.cancel()
 
 
-async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Reporter) -> None:
+async def _delete_until_gone(
+    client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Reporter
+) -> None:
     answered = moved = told = time.monotonic()
     pods = steps.track(PODS)
     before = (0, 0)
     while True:
         try:
-            left = await _sweep(client, steps.selector, resource, namespace)
+            left = await _delete_matching(client, steps.selector, resource, namespace)
             answered = time.monotonic()
             if not left:
                 return
@@ -83,7 +85,7 @@ async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, names
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _sweep(client: HttpClient, selector: str, resource: Resource, namespace: str) -> int:
+async def _delete_matching(client: HttpClient, selector: str, resource: Resource, namespace: str) -> int:
     """Delete the matching objects, and return how many there were."""
     found = await client.list(resource, namespace, label_selector=selector)
     items = found.get("items") or []

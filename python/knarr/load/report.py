@@ -25,39 +25,50 @@ def table(rows: Sequence[Sequence[str]]) -> str:
     )
 
 
-def name(row: dict[str, Any]) -> str:
+def call_name(row: dict[str, Any]) -> str:
     """`create pods`, `list pods in a namespace`."""
     where = {"resource": "", "namespace": " in a namespace", "cluster": " in the cluster"}[row["scope"]]
     return f"{row['verb']} {row['resource']}{where}"
 
 
-def milliseconds(value: float | None) -> str:
+def format_latency(value: float | None) -> str:
     if value is None:
         return "failed"
     return f"{value:.1f} ms" if value < 100 else f"{value / 1000:.2f} s"
 
 
-def seconds(limit_ms: float | None) -> str:
+def format_limit(limit_ms: float | None) -> str:
     return "-" if limit_ms is None else f"{limit_ms / 1000:g} s"
 
 
-def level(row: dict[str, Any]) -> str:
+def format_slo_status(row: dict[str, Any]) -> str:
     return "-" if row["limit_ms"] is None else "met" if row["held"] else "MISSED"
 
 
 def text(result: Result) -> str:
     rows = [("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL")]
     for row in result["calls"]:
-        times = (milliseconds(row["p50_ms"]), milliseconds(row["p99_ms"]))
-        rows.append((name(row), str(row["count"]), str(row["failed"]), *times, seconds(row["limit_ms"]), level(row)))
+        times = (format_latency(row["p50_ms"]), format_latency(row["p99_ms"]))
+        rows.append(
+            (
+                call_name(row),
+                str(row["count"]),
+                str(row["failed"]),
+                *times,
+                format_limit(row["limit_ms"]),
+                format_slo_status(row),
+            )
+        )
     parts = [table(rows)]
     if result["served"]:
         rows = [("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")]
         # JSON and the HTML page contain all of them; show only the worst here
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
         for row in worst:
-            times = (milliseconds(row["p50_ms"]), milliseconds(row["p99_ms"]))
-            rows.append((name(row), str(row["count"]), "", *times, seconds(row["limit_ms"]), level(row)))
+            times = (format_latency(row["p50_ms"]), format_latency(row["p99_ms"]))
+            rows.append(
+                (call_name(row), str(row["count"]), "", *times, format_limit(row["limit_ms"]), format_slo_status(row))
+            )
         parts.append(table(rows))
     if result["processes"]:
         parts.append(
@@ -74,7 +85,7 @@ def usage_cells(row: dict[str, Any]) -> tuple[str, ...]:
     return row["process"], f"{row['cpu_seconds']:.1f} s", mean, f"{max(cores):.2f}", f"{row['memory_mib']:.0f} MiB"
 
 
-def subject(result: Result) -> str:
+def describe_run(result: Result) -> str:
     server = f"{result['server']} ({result['version']})"
     return f"{result['scenario']} on {server}, {result['nodes']} hollow nodes, {result['seconds']:.0f} s"
 
@@ -85,14 +96,14 @@ def verdict(result: Result) -> str:
     return f"Kubernetes' service levels are {'met' if result['held'] else 'MISSED'}"
 
 
-def reasons(result: Result) -> list[str]:
+def miss_reasons(result: Result) -> list[str]:
     """Why the levels were not met."""
     lines = [f"stopped early: {result['stopped']}"] if result["stopped"] else []
     for rows, source in ((result["calls"], ""), (result["served"], ", by the server's metrics")):
         for row in (row for row in rows if not row["held"]):
-            slow = f"the 99th percentile is {milliseconds(row['p99_ms'])}, the limit {seconds(row['limit_ms'])}"
+            slow = f"the 99th percentile is {format_latency(row['p99_ms'])}, the limit {format_limit(row['limit_ms'])}"
             why = f"{row['failed']} of {row['count']} failed" if row["p99_ms"] is None else slow
-            lines.append(f"missed: {name(row)}{source}: {why}")
+            lines.append(f"missed: {call_name(row)}{source}: {why}")
     if not result["held"] and result.get("unstarted"):
         lines.append(f"{result['unstarted']} of the pods had not started when the run ended")
     return lines
@@ -102,8 +113,8 @@ def remarks(result: Result) -> list[str]:
     """Remarks below the tables."""
     harness = result["harness"]
     lines = [
-        f"{subject(result)}: {verdict(result)}",
-        *reasons(result),
+        f"{describe_run(result)}: {verdict(result)}",
+        *miss_reasons(result),
         f"the harness used {harness['cores']:.2f} of {harness['of']} cores, {harness['share']:.0%} of the CPU "
         "time used on this machine",
     ]
@@ -151,14 +162,14 @@ def compare(one: Result, other: Result) -> str:
 
 def comparison(one: Result, other: Result) -> list[list[Sequence[str]]]:
     """The latencies of two runs as a table, and their CPU time and memory as another. A ratio is B divided by A."""
-    calls = [{name(row): row for row in result["calls"]} for result in (one, other)]
+    calls = [{call_name(row): row for row in result["calls"]} for result in (one, other)]
     latencies: list[Sequence[str]] = [("WHAT", "P50 A", "P50 B", "P99 A", "P99 B", "B/A", "LEVEL A", "LEVEL B")]
     for what in dict.fromkeys([*calls[0], *calls[1]]):
         both = [side.get(what) for side in calls]
-        times = [milliseconds(row[key]) if row else "-" for key in ("p50_ms", "p99_ms") for row in both]
+        times = [format_latency(row[key]) if row else "-" for key in ("p50_ms", "p99_ms") for row in both]
         ratio = _ratio(*(row["p99_ms"] if row else None for row in both))
-        latencies.append((what, *times, ratio, *(level(row) if row else "-" for row in both)))
-    sides = [_usage(result) for result in (one, other)]
+        latencies.append((what, *times, ratio, *(format_slo_status(row) if row else "-" for row in both)))
+    sides = [_usage_by_role(result) for result in (one, other)]
     usage: list[Sequence[str]] = [("PROCESS", "CPU A", "CPU B", "B/A", "MEMORY A", "MEMORY B", "B/A")]
     for process in sorted(dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _TOTAL)):
         cpu, memory = zip(*(side.get(process, (None, None)) for side in sides), strict=True)
@@ -168,7 +179,7 @@ def comparison(one: Result, other: Result) -> list[list[Sequence[str]]]:
     return [latencies, usage] if len(usage) > 1 else [latencies]
 
 
-def _usage(result: Result) -> dict[str, tuple[float, float]]:
+def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
     """CPU seconds and MiB by role, and in total. Processes of one role add up, unless one has replaced another."""
     usage: dict[str, tuple[float, float]] = {}
     by_role: dict[str, list[dict[str, Any]]] = {}

@@ -90,12 +90,12 @@ class _Run:
         self._steps = Steps(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
 
     async def execute(self, show: Callable[[Result], None]) -> None:
-        version = await self._version()
-        kinds = await self._kinds()
-        await self._refuse_existing()
+        version = await self._fetch_version()
+        kinds = await self._resolve_kinds()
+        await self._refuse_existing_namespaces()
         steps, began, usage = self._steps, clock.now(), Usage()
         watcher = Watcher(self._client, steps.recorder)
-        work = asyncio.create_task(self._work(watcher))
+        work = asyncio.create_task(self._run_scenario(watcher))
         ended_early = False
 
         def end_early() -> None:
@@ -175,7 +175,7 @@ class _Run:
 
     # ---- before ----
 
-    async def _version(self) -> str:
+    async def _fetch_version(self) -> str:
         server = self._client.connection.servers[0]
         try:
             answer: Object = json.loads(await self._client.request("GET", "/version", timeout_seconds=10))
@@ -188,7 +188,7 @@ class _Run:
                 f"{server} is not a Kubernetes API server: {error}", "check 'server' in the kubeconfig"
             ) from None
 
-    async def _kinds(self) -> set[Resource]:
+    async def _resolve_kinds(self) -> set[Resource]:
         """Every kind that the scenario refers to."""
         found = set()
         for step in self._scenario.all_steps():
@@ -204,7 +204,7 @@ class _Run:
                 raise Refusal(f"{self._scenario.name}: {error}", "see `kubectl api-resources`") from None
         return found
 
-    async def _refuse_existing(self) -> None:
+    async def _refuse_existing_namespaces(self) -> None:
         for name in self._namespaces:
             try:
                 await self._client.get(NAMESPACES, name)
@@ -221,7 +221,7 @@ class _Run:
 
     # ---- the run ----
 
-    async def _work(self, watcher: Watcher) -> None:
+    async def _run_scenario(self, watcher: Watcher) -> None:
         telling = asyncio.create_task(self._report_progress())
         try:
             try:

@@ -170,19 +170,20 @@ _DEFAULTS: Final[dict[str, Any]] = {"count": 100, "rate": 50.0, "duration": 30.0
 """The defaults for values that neither the step, the command line nor the scenario sets."""
 
 
-def shipped() -> list[str]:
+def included_scenarios() -> list[str]:
     return sorted(path.stem for path in SHIPPED.glob("*.yaml"))
 
 
 def find(word: str, given: Mapping[str, float | str]) -> Scenario:
     """Load a scenario. word: the name of an included scenario, or a file. given: nodes, rate, duration, count from the
     command line. Raises Refusal, OSError."""
-    path = SHIPPED / f"{word}.yaml" if word in shipped() else Path(word)
+    path = SHIPPED / f"{word}.yaml" if word in included_scenarios() else Path(word)
     if not path.exists():
         raise Refusal(
-            f"{word} is neither a file nor an included scenario", f"the included scenarios are {', '.join(shipped())}"
+            f"{word} is neither a file nor an included scenario",
+            f"the included scenarios are {', '.join(included_scenarios())}",
         )
-    return _script(path, word, given) if path.suffix == ".py" else parse(path.read_bytes(), word, given)
+    return _load_script(path, word, given) if path.suffix == ".py" else parse(path.read_bytes(), word, given)
 
 
 def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
@@ -241,7 +242,7 @@ def _parse_header(
     return {key: found[key] for key in own & found.keys()}, reader
 
 
-def _script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario:
+def _load_script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario:
     """A scenario in Python: its `async def steps(load)`, and variables with the names of the YAML fields."""
     try:
         module = runpy.run_path(str(path))
@@ -327,14 +328,14 @@ def _validate_fields(given: Any, known: Any, where: str) -> dict[str, Any]:
                     f"it knows {', '.join(sorted(known))}",
                 )
             wanted, accepts = _FIELDS[name]
-            value = _number(name, value) if isinstance(value, str) else value
+            value = _parse_number(name, value) if isinstance(value, str) else value
             if not accepts(value):
                 raise Refusal(f"{where}: {name!r} is {wanted}, not {value!r:.60}", _MANUAL)
         found[name] = value
     return found
 
 
-def _number(name: str, text: str) -> str | float:
+def _parse_number(name: str, text: str) -> str | float:
     """The number for a time such as `30s`, or a rate such as `1e3`. Any other text is returned unchanged."""
     with suppress(ValueError):
         if _FIELDS[name][0].startswith("a number of seconds"):

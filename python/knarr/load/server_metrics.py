@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
-from knarr.load.slo import Call, limit
+from knarr.load.slo import Call, latency_limit
 
 _NAMES: Final = ("apiserver_request_sli_duration_seconds_bucket", "apiserver_request_duration_seconds_bucket")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
@@ -34,13 +34,13 @@ class Metrics:
         for line in text.splitlines():
             name, _, rest = line.partition("{")
             if name == wanted:
-                self._count(dict(_LABEL.findall(rest)), float(rest.rpartition(" ")[2]))
+                self._add_request_count(dict(_LABEL.findall(rest)), float(rest.rpartition(" ")[2]))
             elif line.startswith(_PROCESS):
                 name, _, value = line.partition(" ")
                 figures[name] = float(value)
         self.cpu, self.memory = figures[_PROCESS[0]], int(figures[_PROCESS[1]])
 
-    def _count(self, labels: dict[str, str], value: float) -> None:
+    def _add_request_count(self, labels: dict[str, str], value: float) -> None:
         verb, resource = _VERBS.get(labels["verb"]), labels["resource"]
         if verb is None or not resource or labels["subresource"] in _STREAMS:
             return
@@ -81,7 +81,7 @@ def rows(before: Metrics, after: Metrics) -> list[dict[str, Any]]:
             grown = now
         if not grown[max(grown)]:
             continue
-        most, p99 = limit(call), quantile(0.99, grown)
+        most, p99 = latency_limit(call), quantile(0.99, grown)
         found.append(
             call._asdict()
             | {"count": int(grown[max(grown)]), "p50_ms": round(quantile(0.5, grown) * 1000, 2)}

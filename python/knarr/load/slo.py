@@ -28,7 +28,7 @@ class Call(NamedTuple):
     scope: str = "resource"  # one object (resource), a namespace, or the cluster
 
 
-def limit(call: Call) -> float | None:
+def latency_limit(call: Call) -> float | None:
     """The limit in seconds for 99 of 100 requests; None: Kubernetes has none."""
     if call.verb == "start":
         return _POD_START
@@ -77,7 +77,7 @@ class Recorder:
     def _row(self, call: Call) -> dict[str, Any]:
         times, latencies = self._samples[call]
         ordered = sorted(latencies)
-        most = limit(call)
+        most = latency_limit(call)
         buckets: defaultdict[int, list[float]] = defaultdict(list)
         for at, seconds in zip(times, latencies, strict=True):
             buckets[int(at)].append(seconds)

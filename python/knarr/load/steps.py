@@ -22,7 +22,7 @@ from knarr.client.errors import (
     NotFound,
     Unauthorized,
 )
-from knarr.client.http import HttpClient, failure
+from knarr.client.http import HttpClient, transport_error
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
@@ -123,7 +123,7 @@ class Steps:
 
     async def start(self) -> None:
         self._starts = StartupTracker(self.track(PODS), self.recorder, self._pod_start)
-        self._draining = asyncio.create_task(self._drain())
+        self._draining = asyncio.create_task(self._collect_periodically())
 
     async def stop(self) -> None:
         if self._draining is not None and self._starts is not None:
@@ -154,7 +154,7 @@ class Steps:
 
     # ---- in the background ----
 
-    async def _drain(self) -> None:
+    async def _collect_periodically(self) -> None:
         while True:
             await asyncio.sleep(_DRAIN_SECONDS)
             self._collect_results()
@@ -171,7 +171,7 @@ class Steps:
             for _, _, age, took, _, failed in told:
                 self.recorder.add(call, now - age, took if failed is None else FAILED)
                 if failed is not None:
-                    self._count_error(failure(*failed, None))
+                    self._count_error(transport_error(*failed, None))
 
     def _count_error(self, error: ApiError) -> None:
         self.recorder.errors[error.reason or f"{error.code or 'no answer'}"] += 1
@@ -181,16 +181,16 @@ class Steps:
     async def do(self, step: words.Step) -> None:
         """Run one step. Raises WaitTimeout, or Refusal if the user has to change something."""
         if isinstance(step, words.Together):
-            await self._together(step.steps)
+            await self._run_concurrently(step.steps)
             return
         began = time.monotonic()
-        progress = await self._do(step)
+        progress = await self._run_single_step(step)
         seconds = time.monotonic() - began
         at = round(began - self.recorder.began, 2)
         self.moments.append({"step": progress.what, "done": progress.done, "at": at, "seconds": round(seconds, 2)})
         self._say(f"{progress.what}: {progress.done} in {seconds:.1f} s")
 
-    async def _together(self, steps: Iterable[words.Step]) -> None:
+    async def _run_concurrently(self, steps: Iterable[words.Step]) -> None:
         tasks = [asyncio.create_task(self.do(step)) for step in steps]
         try:
             for done in asyncio.as_completed(tasks):
@@ -200,12 +200,14 @@ class Steps:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _do(self, step: words.SingleStep) -> Progress:
+    async def _run_single_step(self, step: words.SingleStep) -> Progress:
         match step:
             case words.Create():
-                return await self._create(f"create {_name(step.object)}", step, step.count)
+                return await self._create(f"create {_template_name(step.object)}", step, step.count)
             case words.Churn():
-                return await self._create(f"churn {_name(step.object)}", step, _request_count(step), step.lifetime)
+                return await self._create(
+                    f"churn {_template_name(step.object)}", step, _request_count(step), step.lifetime
+                )
             case words.Scale():
                 return await self._patch(step, "scale", {"spec": {"replicas": step.replicas}}, "scale")
             case words.Rollout():
@@ -235,7 +237,7 @@ class Steps:
             case words.Kill():
                 return await self._kill(step)
             case words.Fail():
-                return await self._fail(step)
+                return await self._fail_nodes(step)
             case words.Pause():
                 return await self._pause("pause", step.duration)
 
@@ -244,7 +246,7 @@ class Steps:
     ) -> Progress:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
-        self._made[_name(template)] = made = ObjectSet(resource, _name(template))
+        self._made[_template_name(template)] = made = ObjectSet(resource, _template_name(template))
         item = template | {"metadata": template["metadata"] | {"name": f"{made.name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
@@ -319,7 +321,7 @@ class Steps:
         now = time.monotonic()
         for number, again, age, took, revision, failed in told:
             call = calls[again]
-            error = None if failed is None else failure(*failed, None)
+            error = None if failed is None else transport_error(*failed, None)
             if isinstance(error, NotFound) and call.verb == "delete":  # a controller was faster
                 error = None
             if isinstance(error, _SCENARIO_ERRORS):
@@ -399,7 +401,7 @@ class Steps:
         progress.done = 1
         return progress
 
-    async def _fail(self, step: words.Fail) -> Progress:
+    async def _fail_nodes(self, step: words.Fail) -> Progress:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
         failed = self._nodes.running.fail(step.nodes)
@@ -412,7 +414,7 @@ class Steps:
         self.faults.append({"fault": what, "at": round(time.monotonic() - self.recorder.began, 2)})
 
 
-def _name(template: Object) -> str:
+def _template_name(template: Object) -> str:
     name: str = template["metadata"]["name"]
     return name
 

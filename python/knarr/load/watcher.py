@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from knarr.client.http import HttpClient
 from knarr.load import server_metrics
-from knarr.load.leader import addresses
-from knarr.load.processes import Meter, RoleProcess, control_plane
+from knarr.load.leader import control_plane_addresses
+from knarr.load.processes import ProcessMeter, RoleProcess, find_control_plane
 from knarr.load.report import HARNESS
 from knarr.load.slo import Recorder
 
@@ -24,7 +24,7 @@ class Watcher:
     def __init__(self, client: HttpClient, recorder: Recorder) -> None:
         self._client = client
         self._recorder = recorder
-        self._meter: Meter | None = None
+        self._meter: ProcessMeter | None = None
         self._before: server_metrics.Metrics | None = None
         self._after: server_metrics.Metrics | None = None
         self._task: asyncio.Task[None] | None = None
@@ -35,10 +35,10 @@ class Watcher:
 
     async def start(self) -> None:
         """Find the processes and take the first sample. The run's clock starts then."""
-        found = await self._find()
+        found = await self._find_processes()
         self._before = await server_metrics.scrape(self._client)
         self._recorder.began = time.monotonic()
-        self._meter = Meter(self._recorder.began)
+        self._meter = ProcessMeter(self._recorder.began)
         self._meter.sample([*found, _HARNESS])
         if not found and self._before is not None:
             self._meter.add(_REMOTE, self._recorder.began, self._before.cpu, self._before.memory)
@@ -57,21 +57,21 @@ class Watcher:
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []
 
-    async def _watch(self, meter: Meter, found: list[RoleProcess]) -> None:
+    async def _watch(self, meter: ProcessMeter, found: list[RoleProcess]) -> None:
         try:
             while True:
                 await asyncio.sleep(_SAMPLE_SECONDS if found else _SCRAPE_SECONDS)
                 if not meter.sample([*found, _HARNESS]):
-                    found = await self._find() or found
+                    found = await self._find_processes() or found
                 if not found and (metrics := await server_metrics.scrape(self._client)) is not None:
                     meter.add(_REMOTE, time.monotonic(), metrics.cpu, metrics.memory)
         finally:
             meter.sample([*found, _HARNESS])
 
-    async def _find(self) -> list[RoleProcess]:
+    async def _find_processes(self) -> list[RoleProcess]:
         try:
-            places = await addresses(self._client)
+            places = await control_plane_addresses(self._client)
         except OSError:
             return []
-        found = await asyncio.to_thread(control_plane, places)
+        found = await asyncio.to_thread(find_control_plane, places)
         return [each for each in found if each.pid != _HARNESS.pid]

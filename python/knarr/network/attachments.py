@@ -75,10 +75,10 @@ class LocalPods:
     def attachments(self) -> list[Attachment]:
         """Return the attachments of pods with a CNI result. They are cached, being final once a pod has an IP."""
         known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
-        self._attachments = {each: known[each] if each in known else self._read(each) for each in sandboxes}
+        self._attachments = {each: known[each] if each in known else self._read_attachment(each) for each in sandboxes}
         return [each for each in self._attachments.values() if each is not None]
 
-    def _read(self, sandbox_id: str) -> Attachment | None:
+    def _read_attachment(self, sandbox_id: str) -> Attachment | None:
         libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")
         for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:

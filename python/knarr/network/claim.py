@@ -50,7 +50,7 @@ class ClaimError(Exception):
 
 
 @dataclass(frozen=True)
-class Mark:
+class OwnerMark:
     """A node: its unique id, and the data directory of its cluster, for messages."""
 
     node: str
@@ -61,9 +61,9 @@ class Mark:
         return whole[:ALIAS_BYTES_MAX].decode(errors="ignore")
 
     @staticmethod
-    def parse(text: str) -> Mark | None:
+    def parse(text: str) -> OwnerMark | None:
         node, _, directory = text.partition(" ")
-        return Mark(node, directory) if node and directory else None
+        return OwnerMark(node, directory) if node and directory else None
 
 
 @dataclass(frozen=True)
@@ -71,14 +71,14 @@ class NamespaceState:
     """The state of a namespace. bound: an agent is running in it. data: the mark's directory contains a cluster. used:
     pods are attached to the bridge. empty: there is neither link nor bridge."""
 
-    mark: Mark | None = None
+    mark: OwnerMark | None = None
     bound: bool = False
     data: bool = False
     used: bool = False
     empty: bool = True
 
 
-def is_ours(found: NamespaceState, node: str, bridge: str) -> bool:
+def check_ownership(found: NamespaceState, node: str, bridge: str) -> bool:
     """Whether the namespace already belongs to this node; False if it is free. Raises ClaimError if another node uses
     it."""
     mark, elsewhere = found.mark, "or run this one in another network namespace"
@@ -105,9 +105,9 @@ def is_ours(found: NamespaceState, node: str, bridge: str) -> bool:
     return mark.node == node and found.data
 
 
-def read_mark() -> Mark | None:
+def read_mark() -> OwnerMark | None:
     """The mark in the current thread's namespace."""
-    return next((Mark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
+    return next((OwnerMark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
 
 
 def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceState:
@@ -115,14 +115,14 @@ def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceSt
     mark = read_mark()
     return NamespaceState(
         mark,
-        bound=is_bound(),
+        bound=is_agent_socket_bound(),
         data=mark is not None and holds_cluster(mark.directory),
         used=bool(links("show", "master", bridge)),
         empty=not links("show", "dev", LINK) and not links("show", "dev", bridge),
     )
 
 
-def is_bound() -> bool:
+def is_agent_socket_bound() -> bool:
     """Whether an agent is running in the namespace. Source: proc_net_unix: `@` stands for the NUL of an abstract
     name."""
     rows = Path("/proc/thread-self/net/unix").read_text(errors="replace").splitlines()
@@ -136,19 +136,21 @@ def check_available(node: str, bridge: str, holds_cluster: Callable[[str], bool]
     Raises ClaimError.
     """
     found = read_state(bridge, holds_cluster)
-    if not is_ours(found, node, bridge) and not found.empty:
+    if not check_ownership(found, node, bridge) and not found.empty:
         with hold_socket():
             clear()
 
 
 @contextmanager
-def claimed(mark: Mark, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]) -> Iterator[None]:
+def claim_namespace(
+    mark: OwnerMark, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]
+) -> Iterator[None]:
     """Mark the current thread's namespace as this node's; the alias remains after the process ends. Raises ClaimError,
     OSError."""
     with hold_socket():
         # the bound socket is this process's own
         found = replace(read_state(bridge, holds_cluster), bound=False)
-        if not is_ours(found, mark.node, bridge):
+        if not check_ownership(found, mark.node, bridge):
             if not found.empty:
                 clear()
             ip("link", "add", LINK, "type", "bridge")
@@ -169,6 +171,6 @@ def hold_socket() -> Iterator[None]:
                 if error.errno != errno.EADDRINUSE:
                     raise
             if time.monotonic() > end:
-                is_ours(NamespaceState(read_mark(), bound=True), "", "")
+                check_ownership(NamespaceState(read_mark(), bound=True), "", "")
             time.sleep(0.05)
         yield

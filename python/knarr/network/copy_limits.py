@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from knarr.kits.objects import Object
-from knarr.kits.shares import FairAmounts
+from knarr.kits.shares import FairBudget
 from knarr.network.services import Key, source_ranges
 
 NAMESPACE_BYTES_MAX = 32 << 20
@@ -26,7 +26,7 @@ class CopyLimit:
         self, fields: Callable[[Object], list[Any]], fallback: Callable[[Object], Object | None] = lambda _: None
     ) -> None:
         self._fields, self.fallback = fields, fallback
-        self._bytes = FairAmounts(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
+        self._bytes = FairBudget(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
 
     def admit(self, key: Key, item: Object | None) -> bool:
         """Count the new version of an object instead of its old one. Returns False if it does not fit."""

@@ -234,7 +234,9 @@ def add_port(made: Elements, name: str, key: str, draw: PortTargets) -> bool:
     affinity = draw.service.affinity_seconds
     if namespace := draw.service.namespace if affinity else "":
         made.maps.setdefault(AFFINITY_PREFIX + namespace, {})
-    verdict, chains = _verdict(BalancingChain(len(draw.chosen), draw.first, node_port, affinity, here, namespace))
+    verdict, chains = _verdict_and_chains(
+        BalancingChain(len(draw.chosen), draw.first, node_port, affinity, here, namespace)
+    )
     made.chains |= chains
     made.add(name, key, verdict)
     targets, ids = ("node_endpoints", "node_ids") if node_port else ("endpoints", "ids")
@@ -251,7 +253,7 @@ def add_port(made: Elements, name: str, key: str, draw: PortTargets) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _verdict(chain: BalancingChain) -> tuple[str, frozenset[Chain]]:
+def _verdict_and_chains(chain: BalancingChain) -> tuple[str, frozenset[Chain]]:
     """The verdict that leads to a chain, and all chains that it needs."""
     return f"goto {chain.name}", frozenset({chain, replace(chain, here=None), *([chain.local] if chain.here else ())})
 
@@ -297,7 +299,7 @@ def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoi
     return order
 
 
-def merged(parts: Sequence[Elements]) -> Elements:
+def merge_elements(parts: Sequence[Elements]) -> Elements:
     """The elements of all parts, from scratch. If two claim the same key, the first in the given order gets it."""
     return Elements(merge(part.maps for part in parts), {chain for part in parts for chain in part.chains})
 

@@ -29,7 +29,7 @@ Matches = Mapping[str, Sequence[str]]
 """The packets to accept, by chain."""
 
 
-def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
+def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
     """Return the packets to accept. bridge: "" if the runtime has its own network. Each Service IP may be ""."""
     ranges, link = cluster_cidr.split(","), f" -i {bridge}" if bridge else ""
     services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]
@@ -75,7 +75,7 @@ def plan_commands(listed: str, desired: Matches) -> list[str]:
 def apply(desired: Matches, cluster_cidr: str) -> None:
     """Install the accept rules. Does nothing on a host that does not use iptables. Raises OSError."""
     listed = iptables("-S").stdout
-    _commit(plan_commands(listed, desired))
+    _run_iptables_restore(plan_commands(listed, desired))
     if f"-N {docker.CHAIN}\n" in listed:
         docker.allow_pod_traffic(cluster_cidr)
 
@@ -95,11 +95,11 @@ def _uses_nftables() -> bool:
 
 def remove() -> None:
     """Remove our rules. Idempotent. Raises OSError."""
-    _commit(plan_commands(iptables("-S").stdout, {}))
+    _run_iptables_restore(plan_commands(iptables("-S").stdout, {}))
     docker.remove()
 
 
-def _commit(commands: list[str]) -> None:
+def _run_iptables_restore(commands: list[str]) -> None:
     if not commands:
         return
     done = run("iptables-restore", "--wait", "--noflush", stdin="\n".join(["*filter", *commands, "COMMIT\n"]))

@@ -48,7 +48,7 @@ class HostPorts:
         desired = {each.sandbox_id: each for each in attachments if each.port_mappings}
         # Delete the restored rules of pods that are gone: the runtime may have done its cleanup before the restore.
         for sandbox_id in self._restored.keys() - desired.keys():
-            self._run("DEL", self._restored[sandbox_id])
+            self._run_portmap("DEL", self._restored[sandbox_id])
             del self._restored[sandbox_id]
         if not desired:
             return
@@ -62,10 +62,10 @@ class HostPorts:
         for each in missing:
             if links("show", "dev", each.link):
                 self._restored[each.sandbox_id] = each
-                self._run("ADD", each)
+                self._run_portmap("ADD", each)
                 log.warning("host ports restored: sandbox=%s", each.sandbox_id)
 
-    def _run(self, command: str, attachment: Attachment) -> None:
+    def _run_portmap(self, command: str, attachment: Attachment) -> None:
         program = shutil.which("portmap", path=self._path)
         if program is None:
             raise OSError(f"the CNI plugin portmap is not in {self._path}")

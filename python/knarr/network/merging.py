@@ -79,9 +79,9 @@ class MergedMaps(Generic[Value]):
                 self._before.setdefault((name, key), self.get(name, key))
         for name, key, before, after in changes:
             if before is None:
-                self._claim(name, key, owner)
+                self._add_owner(name, key, owner)
             elif after is None:
-                self._release(name, key, owner)
+                self._remove_owner(name, key, owner)
         if part:
             self._parts[owner] = part
         else:
@@ -100,7 +100,7 @@ class MergedMaps(Generic[Value]):
         """Let the next `take` return None."""
         self._before = None
 
-    def _claim(self, name: str, key: str, owner: Owner) -> None:
+    def _add_owner(self, name: str, key: str, owner: Owner) -> None:
         keys = self._owners.setdefault(name, {})
         others = keys.get(key)
         if isinstance(others, list):
@@ -108,7 +108,7 @@ class MergedMaps(Generic[Value]):
         else:
             keys[key] = owner if others is None else sorted((others, owner))
 
-    def _release(self, name: str, key: str, owner: Owner) -> None:
+    def _remove_owner(self, name: str, key: str, owner: Owner) -> None:
         keys = self._owners[name]
         owners = keys[key]
         if isinstance(owners, list):

@@ -67,7 +67,7 @@ class NftError(Exception):
 
 
 @cache
-def library() -> ctypes.CDLL:
+def load_libnftables() -> ctypes.CDLL:
     """Load libnftables. Raises NftError."""
     try:
         loaded = ctypes.CDLL(ctypes.util.find_library("nftables") or "libnftables.so.1")
@@ -93,7 +93,7 @@ class Nft:
     def run(self, commands: str, dry_run: bool = False) -> str:
         """Run commands as one transaction and return their output. Raises NftError."""
         with LOCK:
-            nft = library()
+            nft = load_libnftables()
             if not self._context:
                 self._open(nft)
             nft.nft_ctx_set_dry_run(self._context, ctypes.c_bool(dry_run))
@@ -133,7 +133,7 @@ class Nft:
     def close(self) -> None:
         with LOCK:
             if self._context:
-                library().nft_ctx_free(self._context)
+                load_libnftables().nft_ctx_free(self._context)
                 self._context = ctypes.c_void_p()
 
 
@@ -191,12 +191,12 @@ class Table(ABC):
         must not change meanwhile."""
         changes = desired.take()
         try:
-            return await asyncio.to_thread(self._follow, changes, desired)
+            return await asyncio.to_thread(self._apply_changes, changes, desired)
         except BaseException:
             desired.forget_changes()
             raise
 
-    def _follow(self, changes: Difference | None, desired: DesiredState) -> int:
+    def _apply_changes(self, changes: Difference | None, desired: DesiredState) -> int:
         with LOCK:
             count = self._update(changes, desired.whole)
             if self._added_names > SPARE_NAMES_MAX or self._added_characters > SPARE_CHARACTERS_MAX:
@@ -261,7 +261,7 @@ class Table(ABC):
         self.nft.remove(self.qualified_name)
         self.loaded = self._written = False
 
-    def keep_removed(self) -> None:
+    def ensure_removed(self) -> None:
         """Like `remove`, but cheap to repeat. A firewall reload can bring back a saved copy of the table."""
         if self._written:
             self.remove()

@@ -157,7 +157,7 @@ class NodeNetwork:
     async def _open_firewall(self) -> None:
         config, cluster_cidr = self._config, self.cluster_cidr
         link = config.bridge if config.own_network else ""
-        desired = firewall.matches(cluster_cidr, link, config.dns_address, config.api_address)
+        desired = firewall.accepted_matches(cluster_cidr, link, config.dns_address, config.api_address)
         if cluster_cidr != self._firewall_cidr:
             await asyncio.to_thread(firewall.apply, desired, cluster_cidr)
             self._firewall_cidr = cluster_cidr

@@ -32,11 +32,11 @@ class Pacer:
 
     def delay(self, namespace: str) -> float:
         """Return the seconds until the namespace may continue."""
-        return _context(namespace).run(self._rate.delay)
+        return _tenant_context(namespace).run(self._rate.delay)
 
     def charge(self, namespace: str, cpu_seconds: float) -> None:
         self.charged_seconds += cpu_seconds
-        _context(namespace).run(self._rate.charge, cpu_seconds)
+        _tenant_context(namespace).run(self._rate.charge, cpu_seconds)
 
     @contextmanager
     def charging(self, namespace: str) -> Iterator[None]:
@@ -56,7 +56,7 @@ class Pacer:
         self.charge(namespace, used + self._cpu_clock() - began)
 
 
-def _context(namespace: str) -> Context:
+def _tenant_context(namespace: str) -> Context:
     context = Context()
     context.run(TENANT.set, namespace)
     return context
@@ -76,7 +76,7 @@ class ResumeTimer:
         self._timer = None if delay is None else asyncio.get_running_loop().call_later(delay, self._resume)
 
 
-async def run_in_turns(steps: Iterable[None]) -> None:
+async def run_cooperatively(steps: Iterable[None]) -> None:
     """Exhaust a generator, and let other tasks run in between."""
     began = time.monotonic()
     for _ in steps:

@@ -15,7 +15,7 @@ from knarr.client.informer import VersionSink
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.copy_limits import CopyLimit
-from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
 from knarr.network.services import Key
 from knarr.network.values import Warn
 
@@ -79,7 +79,7 @@ class Watch:
     async def wait_listed(self) -> None:
         """Wait until all objects of the first list have been passed to `put`."""
         await self.informer.synced.wait()
-        await run_in_turns(self._handle_delayed())
+        await run_cooperatively(self._handle_delayed())
 
     def has_handled(self, key: Key, resource_version: str) -> bool:
         """Whether this version of an object, or a later one, has been passed to `put`."""

@@ -38,13 +38,13 @@ class Plan(Sequence["str | None"]):
     def __getitem__(self, index: slice) -> list[str | None]: ...
     def __getitem__(self, index: int | slice) -> str | list[str | None] | None:
         if isinstance(index, slice):
-            return [self._name(position) for position in self.positions[index]]
-        return self._name(self.positions[index])
+            return [self._node_name(position) for position in self.positions[index]]
+        return self._node_name(self.positions[index])
 
     def __iter__(self) -> Iterator[str | None]:
-        return map(self._name, self.positions)
+        return map(self._node_name, self.positions)
 
-    def _name(self, position: int) -> str | None:
+    def _node_name(self, position: int) -> str | None:
         return None if position < 0 else self.nodes[position]
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
-Given = tuple[str, str, int, list[int], bytes, bytes]
+PluginResult = tuple[str, str, int, list[int], bytes, bytes]
 """A plugin's result for the core: its name, rejection message and weight, the pod indexes, and the filter and score
 tables, which have one byte per pod and node."""
 
@@ -50,28 +50,28 @@ class _PluginTimeout(Exception):
     """A plugin did not return in time."""
 
 
-class Caller:
+class PluginRunner:
     """Runs one plugin, and handles its timeouts and exceptions."""
 
     def __init__(self, plugin: Plugin) -> None:
         self._plugin = plugin
         self._running: threading.Thread | None = None
 
-    def ask(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[Given]:
+    def ask(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[PluginResult]:
         """Run the plugin on the pods that it concerns. In `nodes`, None stands for a removed node."""
         present = [index for index, node in enumerate(nodes) if node is not None]
         shown = [nodes[index] for index in present]
 
-        def work(numbers: list[int]) -> Given:
+        def work(numbers: list[int]) -> PluginResult:
             plugin, asked = self._plugin, [pods[number] for number in numbers]
-            fits = _table(plugin.filter(asked, shown), len(asked), present, len(nodes), _truth)
-            scores = _table(plugin.score(asked, shown), len(asked), present, len(nodes), _score)
+            fits = _encode_table(plugin.filter(asked, shown), len(asked), present, len(nodes), _encode_fit)
+            scores = _encode_table(plugin.score(asked, shown), len(asked), present, len(nodes), _encode_score)
             return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, numbers, fits, scores
 
-        def failed(numbers: list[int], why: str) -> Given:
+        def failed(numbers: list[int], why: str) -> PluginResult:
             return self._plugin.name, f"{self._plugin.name} {why}", 0, numbers, bytes(len(numbers) * len(nodes)), b""
 
-        def attempt(numbers: list[int]) -> Iterator[Given]:
+        def attempt(numbers: list[int]) -> Iterator[PluginResult]:
             try:
                 yield self._run_with_timeout(lambda: work(numbers))
             except _PluginTimeout:
@@ -116,18 +116,18 @@ class Caller:
         return results[0]
 
 
-def _truth(value: Any) -> int:
+def _encode_fit(value: Any) -> int:
     return 1 if value else 0
 
 
-def _score(value: Any) -> int:
+def _encode_score(value: Any) -> int:
     score = int(value)
     if not 0 <= score <= _SCORE_MAX:
         raise ValueError(f"the score {score} is not between 0 and {_SCORE_MAX}")
     return score
 
 
-def _table(rows: Any, count: int, present: list[int], width: int, read: Callable[[Any], int]) -> bytes:
+def _encode_table(rows: Any, count: int, present: list[int], width: int, read: Callable[[Any], int]) -> bytes:
     """Encode rows as one byte per pod and node; None gives no bytes. Raises ValueError for a wrong shape."""
     if rows is None:
         return b""

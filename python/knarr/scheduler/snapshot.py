@@ -11,18 +11,18 @@ from typing import Any, Final
 
 from knarr._core import Decoder
 from knarr._core import Snapshot as Core
-from knarr.api._names import complete
+from knarr.api._names import complete_kind
 from knarr.api.core.v1 import node as node_kind
 from knarr.api.core.v1 import pod as pod_kind
 from knarr.client.errors import Forbidden
-from knarr.files.scheduler_file import configured
+from knarr.files.scheduler_file import create_with_config
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
-from knarr.scheduler.plugins import Caller, Given, Plugin
-from knarr.scheduler.workloads import Priorities, expand, is_workload
+from knarr.scheduler.plugins import Plugin, PluginResult, PluginRunner
+from knarr.scheduler.workloads import Priorities, expand_workload, is_workload
 from knarr.sdk.objects import InputError, read
 from knarr.sdk.sync import SyncClient
 
-Made = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
+RawDecisions = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
 _BATCH: Final = 256  # the number of pods per plugin call
 _REQUIRED: Final = ("nodes", "pods")
 _PRIORITY_CLASSES: Final = "priorityclasses.scheduling.k8s.io"
@@ -48,14 +48,14 @@ class Snapshot:
         plugins: Sequence[Plugin] = (),
     ) -> None:
         try:
-            self._core = configured(configuration, lambda text: Core(_decoder(), seed, text), warnings.warn)
+            self._core = create_with_config(configuration, lambda text: Core(_decoder(), seed, text), warnings.warn)
         except ValueError as error:
             raise InputError(str(error)) from None
-        self._callers = [Caller(plugin) for plugin in plugins]
+        self._callers = [PluginRunner(plugin) for plugin in plugins]
         self._pods: dict[tuple[str, str], Any] = {}  # filled only if there are plugins
         self._nodes: dict[str, Any] = {}
         self._priorities = Priorities()
-        self._put(_objects(objects, typed=True))
+        self._put(_read_objects(objects, typed=True))
 
     @classmethod
     def of_cluster(cls, client: SyncClient, **options: Any) -> Snapshot:
@@ -97,19 +97,19 @@ class Snapshot:
         if pods is None:
             names = self.waiting
             objects = [self._pods[name] for name in names] if self._callers else []
-            return self._decide(
+            return self._decide_in_batches(
                 names, objects, range(len(names)), lambda part, given: self._core.decide_waiting(len(part), given)
             )
-        objects = self._new_pods(_objects(pods))
-        names = [_name_of(pod) for pod in objects]
+        objects = self._new_pods(_read_objects(pods))
+        names = [_namespaced_name(pod) for pod in objects]
         order: Sequence[int] = range(len(names))
         if self._callers:
             taken = (self._pods.keys() - set(self.waiting)) & set(names)
             if taken or len(set(names)) < len(names):
                 raise ValueError(f"there are two pods of the same name: {', '.join(map('/'.join, sorted(taken)))}")
             self._pods.update(zip(names, objects, strict=True))
-            order = sorted(order, key=lambda index: _rank(objects[index]))
-        return self._decide(
+            order = sorted(order, key=lambda index: _scheduling_order(objects[index]))
+        return self._decide_in_batches(
             names, objects, order, lambda part, given: self._core.decide([objects[index] for index in part], given)
         )
 
@@ -121,18 +121,24 @@ class Snapshot:
             if item.get("kind", "Pod") == "Pod":
                 pods.append(item)
             elif is_workload(item):
-                its_owners, its_pods = expand(item, self._nodes.values())
+                its_owners, its_pods = expand_workload(item, self._nodes.values())
                 owners += its_owners
                 pods += its_pods
             else:
-                raise InputError(f"{item['kind']} {_name_of(item)[1]} has no pods to place: pass it to Snapshot()")
+                raise InputError(
+                    f"{item['kind']} {_namespaced_name(item)[1]} has no pods to place: pass it to Snapshot()"
+                )
         pods = [self._priorities.resolve(pod) for pod in pods]
         if owners:
             self._core.put(owners)
         return pods
 
-    def _decide(
-        self, names: list[tuple[str, str]], objects: list[Any], order: Sequence[int], decide: Callable[..., Made]
+    def _decide_in_batches(
+        self,
+        names: list[tuple[str, str]],
+        objects: list[Any],
+        order: Sequence[int],
+        decide: Callable[..., RawDecisions],
     ) -> Plan:
         """Schedule the pods in one call to the core or, if there are plugins, in batches ordered by priority."""
         positions = array("i", bytes(4 * len(names)))
@@ -141,10 +147,10 @@ class Snapshot:
         nodes, end = self._core.nodes(), 0
         while end < len(names):
             start, end = end, min(end + _BATCH, len(names)) if self._callers else len(names)
-            while end < len(names) and _group(objects[order[end]]) == _group(objects[order[end - 1]]) != "":
+            while end < len(names) and _pod_group(objects[order[end]]) == _pod_group(objects[order[end - 1]]) != "":
                 end += 1  # the pods of a group stay together
             part = order[start:end]
-            given: list[Given] = []
+            given: list[PluginResult] = []
             for caller in self._callers:
                 asked = [objects[index] for index in part]
                 given += caller.ask(asked, [self._nodes.get(name) for name in nodes])
@@ -163,9 +169,9 @@ class Snapshot:
         if self._callers:
             raise ValueError("plugins need a Pod object for each pod, not cpu and memory")
         made, reasons, gone = self._core.decide_alike(
-            self._priorities.resolve(dict(pod)), _numbers(cpu), _numbers(memory)
+            self._priorities.resolve(dict(pod)), _pack_int64(cpu), _pack_int64(memory)
         )
-        namespace, name = _name_of(pod)
+        namespace, name = _namespaced_name(pod)
         positions = memoryview(made).cast("i")
         names = [(namespace, f"{name}-{number}") for number in range(len(positions))]
         return Plan(names, self._core.nodes(), positions, reasons, [Evicted(*pod) for pod in gone])
@@ -178,7 +184,7 @@ class Snapshot:
         if nothing was decided about it.
         """
         if isinstance(pod, Mapping):
-            namespace, name = _name_of(pod)
+            namespace, name = _namespaced_name(pod)
         elif isinstance(pod, tuple):
             namespace, name = pod
         else:
@@ -197,7 +203,7 @@ class Snapshot:
         other._core, other._callers = self._core.fork(), self._callers
         other._pods, other._nodes = dict(self._pods), dict(self._nodes)
         other._priorities = self._priorities
-        added = _objects(add, typed=True)
+        added = _read_objects(add, typed=True)
         other._put([item for item in added if not is_workload(item)])
         drain, remove = ([names] if isinstance(names, str) else list(names) for names in (drain, remove))
         other._nodes = {name: node for name, node in other._nodes.items() if name not in remove}
@@ -212,17 +218,17 @@ class Snapshot:
         self._priorities = self._priorities.with_classes(objects)
         found = [self._priorities.resolve(item) for item in objects]
         self._core.put(found)
-        self._nodes.update((_name_of(item)[1], item) for item in found if item.get("kind") == "Node")
+        self._nodes.update((_namespaced_name(item)[1], item) for item in found if item.get("kind") == "Node")
         if self._callers:
-            self._pods.update((_name_of(item), item) for item in found if item.get("kind") == "Pod")
+            self._pods.update((_namespaced_name(item), item) for item in found if item.get("kind") == "Pod")
 
 
 @cache
 def _decoder() -> Decoder:
-    return Decoder([complete(kind).encode() for kind in (pod_kind.KIND, node_kind.KIND)])
+    return Decoder([complete_kind(kind).encode() for kind in (pod_kind.KIND, node_kind.KIND)])
 
 
-def _objects(given: Any, typed: bool = False) -> list[Any]:
+def _read_objects(given: Any, typed: bool = False) -> list[Any]:
     """Read objects, skipping the parser for a list of dicts, which may be huge. `typed` requires each `kind`."""
     if isinstance(given, list) and all(
         isinstance(item, dict) and item.get("kind", "" if typed else "Pod") not in ("", "List", "PodList")
@@ -232,24 +238,24 @@ def _objects(given: Any, typed: bool = False) -> list[Any]:
     return read(given)
 
 
-def _name_of(item: Mapping[str, Any]) -> tuple[str, str]:
+def _namespaced_name(item: Mapping[str, Any]) -> tuple[str, str]:
     metadata = item.get("metadata") or {}
     return metadata.get("namespace") or _NAMESPACE, metadata.get("name") or ""
 
 
-def _group(item: Mapping[str, Any]) -> str:
+def _pod_group(item: Mapping[str, Any]) -> str:
     """Return NAMESPACE/NAME of the pod's gang-scheduling group, or "" if it has none."""
     metadata = item.get("metadata") or {}
     group = (metadata.get("labels") or {}).get(_GROUP)
     return f"{metadata.get('namespace') or _NAMESPACE}/{group}" if group else ""
 
 
-def _rank(item: Mapping[str, Any]) -> tuple[int, str]:
+def _scheduling_order(item: Mapping[str, Any]) -> tuple[int, str]:
     """Sort pods by descending priority, then by group."""
-    return -((item.get("spec") or {}).get("priority") or 0), _group(item)
+    return -((item.get("spec") or {}).get("priority") or 0), _pod_group(item)
 
 
-def _numbers(given: Any) -> bytes:
+def _pack_int64(given: Any) -> bytes:
     """Pack a numpy array, an array or a list as 64-bit integers."""
     if hasattr(given, "astype"):
         converted: bytes = given.astype("int64", casting="same_kind").tobytes()

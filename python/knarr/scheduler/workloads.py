@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from knarr.client.errors import InputError
 from knarr.kits.objects import Object
-from knarr.pods import Placement, daemon_spec
+from knarr.pods import Placement, daemon_pod_spec
 
 _REPLICATED: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
 _WORKLOADS: Final = {
@@ -23,7 +23,7 @@ def is_workload(item: Mapping[str, Any]) -> bool:
     return item.get("kind") in _WORKLOADS.get(item.get("apiVersion", "").rpartition("/")[0], ())
 
 
-def expand(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Object]]:
+def expand_workload(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Object]]:
     """Expand a workload into (owners, pods). The scheduler spreads pods by their owner. The pods are those that run
     concurrently, named NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet. Raises InputError."""
     kind, meta, spec = item["kind"], item.get("metadata") or {}, item.get("spec") or {}
@@ -33,26 +33,26 @@ def expand(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Ob
     template = spec.get("template")
     if not isinstance(template, Mapping):
         raise InputError(f"{kind} {name} has no pod template")
-    count = _count(item, spec, "replicas" if kind in _REPLICATED else "parallelism", 1)
+    count = _read_count(item, spec, "replicas" if kind in _REPLICATED else "parallelism", 1)
     pod_meta = {**(template.get("metadata") or {}), "namespace": namespace}
     if kind == "DaemonSet":
-        pod_meta["ownerReferences"] = [_reference(item, kind)]
-        specs = {f"{name}-{node}": daemon_spec(template, node) for node in _daemon_nodes(template, nodes)}
-        return [], [_pod(pod_meta, *each) for each in specs.items()]
+        pod_meta["ownerReferences"] = [_owner_reference(item, kind)]
+        specs = {f"{name}-{node}": daemon_pod_spec(template, node) for node in _daemon_nodes(template, nodes)}
+        return [], [_build_pod(pod_meta, *each) for each in specs.items()]
     owners = []
     if kind in _REPLICATED:
         owners = [item | {"kind": "ReplicaSet"} if kind == "Deployment" else item]
-        pod_meta["ownerReferences"] = [_reference(item, owners[0]["kind"])]
+        pod_meta["ownerReferences"] = [_owner_reference(item, owners[0]["kind"])]
     else:
-        count = 0 if spec.get("suspend") else min(count, _count(item, spec, "completions", count))
-    return owners, [_pod(pod_meta, f"{name}-{number}", template.get("spec") or {}) for number in range(count)]
+        count = 0 if spec.get("suspend") else min(count, _read_count(item, spec, "completions", count))
+    return owners, [_build_pod(pod_meta, f"{name}-{number}", template.get("spec") or {}) for number in range(count)]
 
 
-def _pod(meta: Object, name: str, spec: Object) -> Object:
+def _build_pod(meta: Object, name: str, spec: Object) -> Object:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": meta | {"name": name}, "spec": spec}
 
 
-def _reference(item: Object, kind: str) -> Object:
+def _owner_reference(item: Object, kind: str) -> Object:
     meta = item.get("metadata") or {}
     name = meta.get("name") or ""
     return {
@@ -66,7 +66,7 @@ def _reference(item: Object, kind: str) -> Object:
 
 def _daemon_nodes(template: Mapping[str, Any], nodes: Iterable[Object]) -> Iterator[str]:
     """The nodes for which the DaemonSet controller creates a pod."""
-    placement = Placement(daemon_spec(template))
+    placement = Placement(daemon_pod_spec(template))
     for node in nodes:
         name, taints = node["metadata"]["name"], (node.get("spec") or {}).get("taints")
         is_selected = placement.names(name) and placement.selects(name, node["metadata"].get("labels"))
@@ -74,7 +74,7 @@ def _daemon_nodes(template: Mapping[str, Any], nodes: Iterable[Object]) -> Itera
             yield name
 
 
-def _count(item: Object, spec: Object, field: str, default: int) -> int:
+def _read_count(item: Object, spec: Object, field: str, default: int) -> int:
     count: object = default if spec.get(field) is None else spec[field]
     if not isinstance(count, int) or count < 0:
         raise InputError(f"{field} of a {item['kind']} must be a whole number, at least 0, not {count!r}")

@@ -36,7 +36,7 @@ from knarr.sdk.kinds import Kinds, Target, selector
 from knarr.sdk.log_search import LogSearch
 from knarr.sdk.objects import InputError, Object, read, wrap
 from knarr.sdk.streams import Command, Listing, Logs
-from knarr.sdk.wait import Condition, WaitTimeout, parse, why_not
+from knarr.sdk.wait import Condition, WaitTimeout, describe_unmet_condition, parse
 
 if TYPE_CHECKING:
     from knarr.diagnosis import Diagnosis
@@ -239,7 +239,7 @@ class Client(LogSearch):
                 why = "does not exist" if last is None else "was deleted while waiting for it"
                 raise NotFound(404, "NotFound", f"{found} {why}", {"kind": found.resource.plural, "name": found.name})
         wanted = condition if isinstance(condition, str) else getattr(condition, "__name__", "the condition")
-        raise WaitTimeout(f"{found}: no {wanted} within {timeout:g} s: {why_not(last)}", last)
+        raise WaitTimeout(f"{found}: no {wanted} within {timeout:g} s: {describe_unmet_condition(last)}", last)
 
     def informer(
         self,
@@ -277,7 +277,7 @@ class Client(LogSearch):
 
     async def _create(self, item: Object, target: Target, dry_run: bool) -> Any:
         path = target.resource.path(target.namespace)
-        return await self._http.call("POST", path, self._params(dry_run), item)
+        return await self._http.call("POST", path, self._write_params(dry_run), item)
 
     async def apply(
         self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False
@@ -286,7 +286,7 @@ class Client(LogSearch):
         others set are not changed. If others set the same fields, force=False raises Conflict."""
 
         async def one(item: Object, target: Target) -> Any:
-            params = self._params(dry_run) | {"force": "true" if force else "false"}
+            params = self._write_params(dry_run) | {"force": "true" if force else "false"}
             path = target.resource.path(target.namespace, target.name)
             meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
             return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
@@ -298,7 +298,7 @@ class Client(LogSearch):
         found = self._validate(item)
         target = await self._kinds.target(found)
         path = target.resource.path(target.namespace, target.name, subresource)
-        return await self._http.call("PUT", path, self._params(dry_run), found)
+        return await self._http.call("PUT", path, self._write_params(dry_run), found)
 
     async def patch(
         self,
@@ -315,7 +315,7 @@ class Client(LogSearch):
             raise InputError("type='json' needs a list of operations; all other types need an object")
         found = await self._kinds.target(target, "", namespace)
         path = found.resource.path(found.namespace, found.name, subresource)
-        return await self._http.call("PATCH", path, self._params(dry_run), patch, PATCH_TYPES[type])
+        return await self._http.call("PATCH", path, self._write_params(dry_run), patch, PATCH_TYPES[type])
 
     async def delete(
         self,
@@ -353,7 +353,7 @@ class Client(LogSearch):
         found = await self._kinds.target(pod, "", namespace, "pod")
         await drain.evict(self._http, found.namespace, found.name, drain.Options(grace_period=grace_period))
 
-    def _params(self, dry_run: bool) -> dict[str, str]:
+    def _write_params(self, dry_run: bool) -> dict[str, str]:
         params = {"fieldManager": self._manager, "fieldValidation": "Strict"}
         return params | {"dryRun": "All"} if dry_run else params
 
@@ -410,8 +410,8 @@ class Client(LogSearch):
 
     # ---- pods ----
 
-    async def _pod(
-        self, target: Any, namespace: str | None, order: workloads.Order = workloads.by_activity
+    async def _resolve_pod(
+        self, target: Any, namespace: str | None, order: workloads.Order = workloads.exec_sort_key
     ) -> tuple[Target, Any, Any]:
         """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen pod."""
         found = await self._kinds.target(target, "", namespace, "pod")
@@ -448,7 +448,7 @@ class Client(LogSearch):
         }
 
         async def chunks() -> AsyncGenerator[bytes, None]:
-            found, _, chosen = await self._pod(pod, namespace, workloads.by_logging)
+            found, _, chosen = await self._resolve_pod(pod, namespace, workloads.logs_sort_key)
             path = found.resource.path(found.namespace, found.name, "log")
             params = {key: value for key, value in given.items() if value}
             if chosen is not None:
@@ -509,7 +509,7 @@ class Client(LogSearch):
         from knarr.sdk.forward import Forward
 
         async def resolve() -> Target:
-            found, owner, chosen = await self._pod(pod, namespace)
+            found, owner, chosen = await self._resolve_pod(pod, namespace)
             if owner is not None and owner.kind == "Service":
                 forward.remote_port = workloads.target_port(owner, port, chosen)
             return found
@@ -531,7 +531,7 @@ class Client(LogSearch):
         await copy(self._http, partial(self._pod_and_container, container, namespace), source, to)
 
     async def _pod_and_container(self, container: str, namespace: str | None, pod: Any) -> tuple[Target, str]:
-        found, _, chosen = await self._pod(pod, namespace)
+        found, _, chosen = await self._resolve_pod(pod, namespace)
         return found, container or (workloads.default_container(chosen, None) if chosen is not None else "")
 
 

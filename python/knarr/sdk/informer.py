@@ -46,10 +46,10 @@ class Informer:
     ) -> None:
         self._client = client
         self._what = (kind, namespace, labels, fields)
-        self._keys = {name: _reader(given) for name, given in index.items()}
+        self._keys = {name: _index_function(given) for name, given in index.items()}
         self._found: dict[str, dict[Any, dict[tuple[str, str], Any]]] = {name: {} for name in index}
         self._on_change = on_change
-        self._sink = ObjectSink(self._changed, Object)
+        self._sink = ObjectSink(self._handle_change, Object)
         self._namespace = ""
         self._task: asyncio.Task[None] | None = None
 
@@ -86,7 +86,7 @@ class Informer:
             raise InputError(f"there is no index {index!r}: it has {', '.join(self._found) or 'none'}")
         return list(self._found[index].get(key, {}).values())
 
-    def _changed(self, kind: str, new: Any, old: Any) -> None:
+    def _handle_change(self, kind: str, new: Any, old: Any) -> None:
         meta = new["metadata"]
         place = (meta.get("namespace", ""), meta["name"])
         for name, keys in self._keys.items():
@@ -101,7 +101,7 @@ class Informer:
             self._on_change(kind, new, old)
 
 
-def _reader(index: Index) -> Callable[[Any], Iterable[Any]]:
+def _index_function(index: Index) -> Callable[[Any], Iterable[Any]]:
     def read(item: Any) -> Iterable[Any]:
         if callable(index):
             found = index(item)

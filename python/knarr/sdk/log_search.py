@@ -67,7 +67,7 @@ class LogSearch:
             system=system,
             component=component,
             grep=grep,
-            where=_conditions(where),
+            where=_where_conditions(where),
             since=nanoseconds("since", since),
             until=nanoseconds("until", until),
             tail=tail,
@@ -83,7 +83,7 @@ class LogSearch:
                         yield LogLine.decode(record)
 
 
-def _conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> tuple[str, ...]:
+def _where_conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> tuple[str, ...]:
     if isinstance(where, Mapping):
         return tuple(
             f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in where.items()

@@ -79,14 +79,14 @@ def read(what: Any) -> list[Object]:
         try:
             path = what.expanduser()
             files = manifest_files(path) if path.is_dir() else [path]
-            return [each for file in files for each in _documents(file.read_bytes(), str(file))]
+            return [each for file in files for each in _parse_documents(file.read_bytes(), str(file))]
         except OSError as error:
             raise InputError(f"{error.filename or what}: {error.strerror}") from None
     if isinstance(what, str | bytes):
         text = what if isinstance(what, str) else what.decode(errors="replace")
         if "\n" not in text and text.endswith(SUFFIXES):
             raise InputError(f"{text!r} is parsed as YAML; for a file, write Path({text!r})")
-        return _documents(what, "the YAML")
+        return _parse_documents(what, "the YAML")
     if isinstance(what, Mapping):
         return _unpack_lists(what, "the object")
     if isinstance(what, Iterable):
@@ -94,7 +94,7 @@ def read(what: Any) -> list[Object]:
     raise InputError(f"an object is a dict, a YAML text or a Path, not {type(what).__name__}")
 
 
-def _documents(text: str | bytes, where: str) -> list[Object]:
+def _parse_documents(text: str | bytes, where: str) -> list[Object]:
     try:
         parsed = list(documents(text))
     except ValueError as error:

@@ -37,7 +37,7 @@ def parse(condition: Condition) -> Test:
     return test
 
 
-def why_not(item: Mapping[str, Any] | None) -> str:
+def describe_unmet_condition(item: Mapping[str, Any] | None) -> str:
     """Parts of an object's status that may explain why the condition is not met."""
     if item is None:
         return "it does not exist"

@@ -36,7 +36,7 @@ from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
-from knarr.kits.crypto.certificates import Leaf
+from knarr.kits.crypto.certificates import CertificateSpec
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
 
@@ -55,10 +55,10 @@ _UNTAINT_SECONDS_MAX: Final = 60
 _POLL_SECONDS, _QUIET_POLLS, _SETTLE_MAX = 0.002, 3, 1.0
 _PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
 _NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
-_LEAVES: Final = (
-    Leaf("apiserver", "kube-apiserver", names=_NAMES),
-    Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
-    Leaf("admin", "kubernetes-admin", "system:masters"),
+_CERTIFICATE_SPECS: Final = (
+    CertificateSpec("apiserver", "kube-apiserver", names=_NAMES),
+    CertificateSpec("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
+    CertificateSpec("admin", "kubernetes-admin", "system:masters"),
 )
 _cluster_pids: list[int] = []  # the process of each running Cluster
 
@@ -97,7 +97,7 @@ class Cluster:
             _cluster_pids.append(os.getpid())
             cleanup.callback(_cluster_pids.remove, os.getpid())
             folder = self._folder or cleanup.enter_context(temporary_folder())
-            config = self._prepare(folder)
+            config = self._create_certificates(folder)
             options = Options(
                 str(config.paths.store),
                 str(config.paths.pki),
@@ -113,7 +113,7 @@ class Cluster:
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
             config = Config(str(folder), "none", _HOST, server.port)
-            kubeconfig.write(config, self.kubeconfig, f"server: {config.server_url}")
+            kubeconfig.write_embedded(config, self.kubeconfig, f"server: {config.server_url}")
             self._start_loop(config)
             cleanup.callback(self._stop_loop)
             self._cleanup = cleanup.pop_all()
@@ -170,7 +170,7 @@ class Cluster:
         """
         left = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
         server, loop = self._running()
-        self._settle(server)
+        self._wait_until_idle(server)
         for jumps in range(_JUMPS_MAX, 0, -1):
             if left <= 0:
                 break
@@ -182,9 +182,9 @@ class Cluster:
             if self._nodes is not None:
                 self.run(self._nodes.advance(step))
             loop.call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
-            self._settle(server)
+            self._wait_until_idle(server)
 
-    def _settle(self, server: ApiServer) -> None:
+    def _wait_until_idle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
         end, quiet, last = time.monotonic() + _SETTLE_MAX, 0, -1
         while quiet < _QUIET_POLLS and time.monotonic() < end:
@@ -202,13 +202,13 @@ class Cluster:
         """Run a coroutine in the controllers' loop and wait for it."""
         return asyncio.run_coroutine_threadsafe(work, self._running()[1]).result()
 
-    def _prepare(self, folder: Path) -> Config:
+    def _create_certificates(self, folder: Path) -> Config:
         config = Config(str(folder), "none", _HOST, 0)
         config.paths.pki.mkdir(mode=0o700, parents=True, exist_ok=True)
         authority, key = host_certificates.ensure_authority(config.paths.pki)
         host_certificates.ensure_token_key(config.paths.pki)
-        for leaf in _LEAVES:
-            host_certificates.ensure_leaf(config.paths.pki, leaf, authority, key)
+        for leaf in _CERTIFICATE_SPECS:
+            host_certificates.ensure_certificate(config.paths.pki, leaf, authority, key)
         host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 

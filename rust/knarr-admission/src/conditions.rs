@@ -14,7 +14,7 @@ use crate::matching::MatchedVersion;
 use crate::variables::{NULL, RequestVariables, authorize};
 
 /// The cost budget of all conditions per request, in CEL's units.
-const BUDGET: u64 = 2_500_000;
+const COST_BUDGET: u64 = 2_500_000;
 
 #[derive(Debug, Default)]
 pub struct Conditions {
@@ -68,20 +68,20 @@ impl Conditions {
         cluster: &dyn Cluster,
     ) -> Result<bool, String> {
         let ask = |question: &knarr_cel::Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.inputs(&NULL, params, true), &self.none, BUDGET, &ask);
+        let mut activation = Activation::new(&seen.inputs(&NULL, params, true), &self.none, COST_BUDGET, &ask);
         let (mut wrong, mut all) = (Vec::new(), true);
         for condition in &self.all {
-            match activation.run(condition).map_err(|exhausted| exhausted.to_string())? {
+            match activation.evaluate_and_charge(condition).map_err(|exhausted| exhausted.to_string())? {
                 Ok(value) => all &= !matches!(value, Val::Bool(false)),
                 Err(why) => wrong.push(why),
             }
         }
-        if all && !wrong.is_empty() { Err(aggregate(&wrong)) } else { Ok(all) }
+        if all && !wrong.is_empty() { Err(join_errors(&wrong)) } else { Ok(all) }
     }
 }
 
 /// Joins errors into one message, without duplicates.
-fn aggregate(errors: &[String]) -> String {
+fn join_errors(errors: &[String]) -> String {
     let mut seen = BTreeSet::new();
     let different: Vec<&str> = errors.iter().map(String::as_str).filter(|error| seen.insert(*error)).collect();
     match &different[..] {

@@ -54,7 +54,7 @@ pub struct Matcher {
     equivalent: bool,
 }
 
-fn texts(rule: &Value, field: &str) -> Vec<Str> {
+fn string_list(rule: &Value, field: &str) -> Vec<Str> {
     let list = rule.get(field).and_then(Value::as_list).unwrap_or_default();
     list.iter().filter_map(Value::as_str).map(Str::from).collect()
 }
@@ -62,11 +62,11 @@ fn texts(rule: &Value, field: &str) -> Vec<Str> {
 impl Rule {
     fn new(rule: &Value) -> Self {
         Self {
-            operations: texts(rule, "operations"),
-            groups: texts(rule, "apiGroups"),
-            versions: texts(rule, "apiVersions"),
-            resources: texts(rule, "resources"),
-            names: texts(rule, "resourceNames"),
+            operations: string_list(rule, "operations"),
+            groups: string_list(rule, "apiGroups"),
+            versions: string_list(rule, "apiVersions"),
+            resources: string_list(rule, "resources"),
+            names: string_list(rule, "resourceNames"),
             scope: match rule.str_at(&["scope"]) {
                 "Namespaced" => Scope::Namespaced,
                 "Cluster" => Scope::Cluster,

@@ -34,7 +34,7 @@ fn spec_field<'v>(of: &'v Value, field: &str) -> Option<&'v Value> {
 }
 
 /// Returns the group and plural of a parameter kind. The plural is None if the kind is not served.
-fn resource(kind: &Kind, cluster: &dyn Cluster) -> (String, Option<String>) {
+fn group_and_plural(kind: &Kind, cluster: &dyn Cluster) -> (String, Option<String>) {
     (kind.group.to_string(), cluster.resource_of(kind).map(|(resource, _)| resource.plural.to_string()))
 }
 
@@ -43,7 +43,7 @@ fn check_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Clu
     if old.and_then(|old| spec_field(old, "paramKind")) == Some(wanted) {
         return None;
     }
-    let (group, plural) = resource(&parse_param_kind(wanted), cluster);
+    let (group, plural) = group_and_plural(&parse_param_kind(wanted), cluster);
     let plural = plural.as_deref().unwrap_or("*");
     let access =
         Access { verb: "get", group: &group, resource: plural, namespace: "*", name: "*", ..Access::default() };
@@ -63,7 +63,8 @@ fn check_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<Fiel
     let name = new.str_at(&["spec", "policyName"]);
     let policy = cluster.read(GROUP, "validatingadmissionpolicies", "", name);
     let kind = policy.as_deref().and_then(|policy| spec_field(policy, "paramKind"));
-    let (group, plural) = kind.map_or(("*".to_owned(), None), |kind| resource(&parse_param_kind(kind), cluster));
+    let (group, plural) =
+        kind.map_or(("*".to_owned(), None), |kind| group_and_plural(&parse_param_kind(kind), cluster));
     let object = wanted.str_at(&["name"]);
     let verb = if object.is_empty() { "list" } else { "get" };
     let access = Access {

@@ -89,7 +89,7 @@ impl Binding {
 }
 
 /// Returns the parameter objects, for each of which the policy is evaluated. Null stands for no parameters.
-fn params(
+fn resolve_params(
     kind: Option<&Kind>,
     wanted: Option<&ParamRef>,
     request: &Attributes<'_>,
@@ -233,8 +233,12 @@ impl<'a> Evaluation<'a> {
                     continue;
                 }
             }
-            let params = match params(self.policy.params.as_ref(), binding.params.as_ref(), self.request, self.cluster)
-            {
+            let params = match resolve_params(
+                self.policy.params.as_ref(),
+                binding.params.as_ref(),
+                self.request,
+                self.cluster,
+            ) {
                 Ok(params) => params,
                 Err(why) => {
                     self.report_misconfiguration(Some(binding), &why);

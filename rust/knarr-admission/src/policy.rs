@@ -13,7 +13,7 @@ use crate::matching::Matcher;
 use crate::variables::{RequestVariables, authorize};
 
 /// The CEL cost budget of all validations per request. Audit annotations get the same amount separately.
-const BUDGET: u64 = 10_000_000;
+const COST_BUDGET: u64 = 10_000_000;
 /// The cost limit of one expression.
 const CALL_COST_MAX: u64 = 1_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
@@ -140,17 +140,17 @@ impl Policy {
             Ok(true) => {}
         }
         let ask = |question: &Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.inputs(namespace, params, true), &self.variables, BUDGET, &ask);
+        let mut activation = Activation::new(&seen.inputs(namespace, params, true), &self.variables, COST_BUDGET, &ask);
         let mut results = Vec::with_capacity(self.validations.len());
         for validation in &self.validations {
-            match activation.run(&validation.expression) {
+            match activation.evaluate_and_charge(&validation.expression) {
                 Ok(result) => results.push(result.map(|value| matches!(value, Val::Bool(true)))),
                 Err(exhausted) => return self.error_findings(exhausted),
             }
         }
         // Messages and annotations cannot use the authorizer.
         let given = seen.inputs(namespace, params, false);
-        let budget = activation.budget();
+        let budget = activation.remaining_budget();
         let messages = if results.iter().all(|result| *result == Ok(true)) && self.messages_cost_max() <= budget {
             Ok(Vec::new())
         } else {
@@ -163,7 +163,7 @@ impl Policy {
                 (Ok(_), Err(why)) => (why.clone(), "Invalid", true),
                 (Ok(true), _) => continue,
                 (Ok(false), Ok(messages)) => {
-                    (validation.said(messages.get(index).cloned().flatten()), validation.reason, false)
+                    (validation.message_or_default(messages.get(index).cloned().flatten()), validation.reason, false)
                 }
             };
             if !wrong || !self.ignores_errors {
@@ -173,9 +173,9 @@ impl Policy {
         if self.annotations.is_empty() {
             return findings;
         }
-        let mut activation = Activation::new(&given, &self.variables, BUDGET, &ask);
+        let mut activation = Activation::new(&given, &self.variables, COST_BUDGET, &ask);
         for (key, value) in &self.annotations {
-            match activation.run(value) {
+            match activation.evaluate_and_charge(value) {
                 Err(exhausted) => return self.error_findings(exhausted),
                 Ok(Ok(Val::Str(text))) if !text.trim().is_empty() => {
                     findings.annotations.push((key.clone(), text.trim().to_owned()));
@@ -197,7 +197,8 @@ impl Policy {
     fn eval_messages<'a>(&'a self, activation: &mut Activation<'a, '_>) -> Result<Vec<Option<String>>, String> {
         let one = |validation: &'a Validation| {
             let Some(expression) = &validation.message_expression else { return Ok(None) };
-            let result = activation.run(expression).map_err(|why| format!("failed messageExpression: {why}"))?;
+            let result =
+                activation.evaluate_and_charge(expression).map_err(|why| format!("failed messageExpression: {why}"))?;
             let Ok(Val::Str(message)) = result else { return Ok(None) };
             let message = message.trim();
             let usable = !message.is_empty() && message.len() <= MESSAGE_BYTES_MAX && !message.contains('\n');
@@ -208,7 +209,7 @@ impl Policy {
 }
 
 impl Validation {
-    fn said(&self, computed: Option<String>) -> String {
+    fn message_or_default(&self, computed: Option<String>) -> String {
         match (computed, self.message.trim()) {
             (Some(message), _) => message,
             (None, "") => format!("failed expression: {}", self.expression.source.trim()),

@@ -12,7 +12,7 @@ use knarr_value::Value;
 /// schemas that have no `$ref`. `params` is the schema of the parameters, if known.
 pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) -> Vec<(String, String)> {
     let list = |field: &str| policy.path(&["spec", field]).and_then(Value::as_list).unwrap_or_default();
-    let typed = |schema: &Value, name: &str| decl(schema, true).type_named(name);
+    let typed = |schema: &Value, name: &str| decl(schema, true).to_cel_type(name);
     let environments: Vec<(&str, Environment)> = kinds
         .iter()
         .map(|(name, schema)| {

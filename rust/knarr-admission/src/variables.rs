@@ -145,7 +145,7 @@ pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, question: &Que
         subresource: &question.subresource,
         namespace: &question.namespace,
         name: &question.name,
-        node_name: fields.as_ref().and_then(|fields| fields.requires_equal("spec.nodeName")),
+        node_name: fields.as_ref().and_then(|fields| fields.required_value("spec.nodeName")),
     };
     let verdict = cluster.authorize(account.as_ref().unwrap_or(request.user), &access);
     Decision { allowed: verdict.allowed, reason: verdict.reason }

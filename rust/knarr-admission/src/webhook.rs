@@ -170,7 +170,7 @@ impl Webhook {
     }
 
     /// Parses the response. Fails if the webhook denied the request or the response is invalid.
-    pub fn read(&self, uid: &str, mutating: bool, answer: &[u8]) -> Result<WebhookResponse, Rejection> {
+    pub fn decode_response(&self, uid: &str, mutating: bool, answer: &[u8]) -> Result<WebhookResponse, Rejection> {
         let invalid = |why: String| self.call_error(&format!("received invalid webhook response: {why}"));
         let review =
             json::from_slice(answer).map_err(|error| self.call_error(&format!("failed to call webhook: {error}")))?;
@@ -209,11 +209,11 @@ impl Webhook {
     }
 
     /// Returns the audit annotations of a valid response, without those whose key is invalid.
-    pub fn annotations(&self, answer: &[u8]) -> Vec<(String, String)> {
+    pub fn audit_annotations(&self, answer: &[u8]) -> Vec<(String, String)> {
         let review = json::from_slice(answer).unwrap_or_default();
         let given = review.path(&["response", "auditAnnotations"]).and_then(Value::as_map).into_iter().flatten();
         let named = given.filter_map(|(key, value)| Some((format!("{}/{key}", self.name), value.as_str()?.to_owned())));
-        named.filter(|(key, _)| knarr_value::formats::qualified_name(key).is_empty()).collect()
+        named.filter(|(key, _)| knarr_value::formats::validate_qualified_name(key).is_empty()).collect()
     }
 
     /// The error for a failed call or an invalid response.
@@ -311,7 +311,7 @@ mod tests {
     fn parse_response(mutating: bool, response: &str) -> Result<WebhookResponse, Rejection> {
         let review =
             format!(r#"{{"apiVersion":"admission.k8s.io/v1","kind":"AdmissionReview","response":{response}}}"#);
-        webhook("").read("1", mutating, review.as_bytes())
+        webhook("").decode_response("1", mutating, review.as_bytes())
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Authorizer {
             state: RwLock::default(),
             graph: Graph::default(),
             objects,
-            node_rules: Grants::compile(&node::rules()),
+            node_rules: Grants::compile(&node::static_node_rules()),
             hash: FixedState::default(),
         }
     }
@@ -134,7 +134,7 @@ impl Authorizer {
     }
 
     /// Invalidates a node's references after one of its pods was bound, deleted, or changed its references.
-    pub fn pods_changed(&self, node: &str) {
+    pub fn invalidate_node(&self, node: &str) {
         self.graph.invalidate(node);
     }
 
@@ -172,7 +172,7 @@ impl Authorizer {
                 || Box::new(Grants::compile(state.index.rules_of(binding).iter().flat_map(|rules| rules.iter())));
             grants.get_or_init(compile).allow(attributes)
         })?;
-        state.index.reason(allowing, user).map(str::to_owned)
+        state.index.allow_reason(allowing, user).map(str::to_owned)
     }
 
     /// Runs the node authorizer. Returns None if the user is not a node; an error holds the reason for the denial.
@@ -227,7 +227,7 @@ impl Authorizer {
     }
 
     fn check_rules(&self, user: &User, namespace: &str, rules: &[Rule]) -> Result<(), EscalationError> {
-        let Coverage { missing, complete } = coverage::compare(&self.rules_for(user, namespace), rules);
+        let Coverage { missing, complete } = coverage::check_coverage(&self.rules_for(user, namespace), rules);
         if missing.is_empty() {
             let advice = "the role has too many combinations of groups, resources, verbs and names to check; split it";
             return if complete { Ok(()) } else { Err(EscalationError::Forbidden(advice.to_owned())) };

@@ -35,7 +35,7 @@ impl Verbs {
     fn new(verbs: &[String]) -> Self {
         let mut this = Self::default();
         for verb in verbs {
-            match bit(verb) {
+            match verb_bit(verb) {
                 _ if verb == "*" => this.bits = ALL_VERBS,
                 Some(bit) => this.bits |= bit,
                 None => this.others.push(verb.clone()),
@@ -48,14 +48,14 @@ impl Verbs {
         if self.bits == ALL_VERBS {
             return true;
         }
-        match bit(verb) {
+        match verb_bit(verb) {
             Some(bit) => self.bits & bit != 0,
             None => self.others.iter().any(|known| known == verb),
         }
     }
 }
 
-fn bit(verb: &str) -> Option<u16> {
+fn verb_bit(verb: &str) -> Option<u16> {
     VERBS.iter().position(|known| *known == verb).map(|position| 1 << position)
 }
 

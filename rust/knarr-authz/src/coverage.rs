@@ -27,7 +27,7 @@ pub(crate) struct Coverage {
     pub complete: bool,
 }
 
-pub(crate) fn compare(held: &[Rule], requested: &[Rule]) -> Coverage {
+pub(crate) fn check_coverage(held: &[Rule], requested: &[Rule]) -> Coverage {
     let held: Vec<HeldRule<'_>> = held.iter().map(HeldRule::new).collect();
     let held: Vec<&HeldRule<'_>> = held.iter().collect();
     let mut walk = CoverageCheck::default();
@@ -36,7 +36,7 @@ pub(crate) fn compare(held: &[Rule], requested: &[Rule]) -> Coverage {
         .all(|rule| walk.check_resources(&held, rule).and_then(|()| walk.check_urls(&held, rule)).is_some());
     let resources = walk.missing_verbs.into_iter().map(|((group, resource, name), verbs)| Rule {
         names: name.into_iter().map(str::to_owned).collect(),
-        ..Rule::resources(&verbs, group, &[resource])
+        ..Rule::for_resources(&verbs, group, &[resource])
     });
     Coverage { missing: resources.chain(walk.missing_urls).collect(), complete }
 }
@@ -68,12 +68,12 @@ impl<'a> HeldRule<'a> {
     }
 
     fn has_resource(&self, resource: &str) -> bool {
-        has(&self.resources, resource)
+        contains_or_wildcard(&self.resources, resource)
             || resource.split_once('/').is_some_and(|(_, sub)| self.subresources.contains(sub))
     }
 }
 
-fn has(set: &Set<'_>, text: &str) -> bool {
+fn contains_or_wildcard(set: &Set<'_>, text: &str) -> bool {
     set.contains("*") || set.contains(text)
 }
 
@@ -90,11 +90,11 @@ struct CoverageCheck<'a> {
 impl<'a> CoverageCheck<'a> {
     fn check_resources(&mut self, held: &[&HeldRule<'_>], rule: &'a Rule) -> Option<()> {
         for group in &rule.groups {
-            let held = self.matching_rules(held, group, |held| has(&held.groups, group))?;
+            let held = self.matching_rules(held, group, |held| contains_or_wildcard(&held.groups, group))?;
             for resource in &rule.resources {
                 let held = self.matching_rules(&held, resource, |held| held.has_resource(resource))?;
                 for verb in &rule.verbs {
-                    let held = self.matching_rules(&held, verb, |held| has(&held.verbs, verb))?;
+                    let held = self.matching_rules(&held, verb, |held| contains_or_wildcard(&held.verbs, verb))?;
                     self.check_names(&held, [group, resource, verb], &rule.names)?;
                 }
             }
@@ -124,7 +124,7 @@ impl<'a> CoverageCheck<'a> {
             let held =
                 self.matching_rules(held, url, |held| held.urls.iter().any(|pattern| url_matches(pattern, url)))?;
             for verb in &rule.verbs {
-                if self.matching_rules(&held, verb, |held| has(&held.verbs, verb))?.is_empty() {
+                if self.matching_rules(&held, verb, |held| contains_or_wildcard(&held.verbs, verb))?.is_empty() {
                     self.missing_urls.push(Rule {
                         verbs: vec![verb.clone()],
                         urls: vec![url.clone()],

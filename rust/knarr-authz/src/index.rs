@@ -90,7 +90,7 @@ fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
 }
 
 /// Formats the explanation of a decision. `subject` is a key from [`subject_keys`].
-fn reason((namespace, name): &Key, role: &RoleRef, subject: &str) -> String {
+fn format_allow_reason((namespace, name): &Key, role: &RoleRef, subject: &str) -> String {
     let kind = if role.cluster { "ClusterRole" } else { "Role" };
     let binding = match namespace.is_empty() {
         true => format!("ClusterRoleBinding {name:?}"),
@@ -155,7 +155,7 @@ impl Index {
     }
 
     /// Explains which binding, role and subject match this user, with Kubernetes' text.
-    pub(crate) fn reason(&self, key: &Key, user: &User) -> Option<&str> {
+    pub(crate) fn allow_reason(&self, key: &Key, user: &User) -> Option<&str> {
         let binding = self.bindings.get(key)?;
         let is_user = |word: &String| match word.split_at_checked(2) {
             Some(("u:", name)) => name == user.name,
@@ -164,7 +164,7 @@ impl Index {
         };
         let at = binding.subjects.iter().position(is_user)?;
         let reasons = binding.reasons.get_or_init(|| binding.subjects.iter().map(|_| OnceLock::new()).collect());
-        Some(reasons[at].get_or_init(|| reason(key, &binding.role, &binding.subjects[at])))
+        Some(reasons[at].get_or_init(|| format_allow_reason(key, &binding.role, &binding.subjects[at])))
     }
 
     /// The rules of the role that a binding refers to; None when the role does not exist.

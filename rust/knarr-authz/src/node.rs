@@ -297,17 +297,25 @@ fn is_volume_secret(objects: &dyn Objects, node: &str, namespace: &str, name: &s
 
 /// The rules that apply to every node in addition to the decisions above. They are the same as in the ClusterRole
 /// `system:node`.
-pub(crate) fn rules() -> Vec<Rule> {
+pub(crate) fn static_node_rules() -> Vec<Rule> {
     let read = ["get", "list", "watch"];
     vec![
-        Rule::resources(&["create"], "authentication.k8s.io", &["tokenreviews"]),
-        Rule::resources(&["create"], "authorization.k8s.io", &["subjectaccessreviews", "localsubjectaccessreviews"]),
-        Rule::resources(&read, "", &["services"]),
-        Rule::resources(&["create", "update", "patch"], "", &["events"]),
-        Rule::resources(&["get"], "", &["endpoints"]),
-        Rule::resources(&["create", "get", "list", "watch"], "certificates.k8s.io", &["certificatesigningrequests"]),
-        Rule::resources(&read, "storage.k8s.io", &["csidrivers"]),
-        Rule::resources(&read, "node.k8s.io", &["runtimeclasses"]),
+        Rule::for_resources(&["create"], "authentication.k8s.io", &["tokenreviews"]),
+        Rule::for_resources(
+            &["create"],
+            "authorization.k8s.io",
+            &["subjectaccessreviews", "localsubjectaccessreviews"],
+        ),
+        Rule::for_resources(&read, "", &["services"]),
+        Rule::for_resources(&["create", "update", "patch"], "", &["events"]),
+        Rule::for_resources(&["get"], "", &["endpoints"]),
+        Rule::for_resources(
+            &["create", "get", "list", "watch"],
+            "certificates.k8s.io",
+            &["certificatesigningrequests"],
+        ),
+        Rule::for_resources(&read, "storage.k8s.io", &["csidrivers"]),
+        Rule::for_resources(&read, "node.k8s.io", &["runtimeclasses"]),
     ]
 }
 

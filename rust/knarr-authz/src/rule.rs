@@ -21,11 +21,11 @@ fn strings(value: &Value, key: &str) -> Vec<String> {
     items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn has(set: &[String], element: &str) -> bool {
+fn contains(set: &[String], element: &str) -> bool {
     set.iter().any(|candidate| candidate == element)
 }
 
-fn has_or_star(set: &[String], element: &str) -> bool {
+fn contains_or_wildcard(set: &[String], element: &str) -> bool {
     set.iter().any(|candidate| candidate == "*" || candidate == element)
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn url_matches(pattern: &str, url: &str) -> bool {
 
 impl Rule {
     /// A rule on resources of one group.
-    pub fn resources(verbs: &[&str], group: &str, resources: &[&str]) -> Self {
+    pub fn for_resources(verbs: &[&str], group: &str, resources: &[&str]) -> Self {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         Self { verbs: own(verbs), groups: own(&[group]), resources: own(resources), ..Self::default() }
     }
@@ -78,15 +78,15 @@ impl Rule {
 
     /// Whether this rule alone allows the request. This is the simple form of the look-up in [`crate::compiled`].
     pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
-        if !has_or_star(&self.verbs, attributes.verb) {
+        if !contains_or_wildcard(&self.verbs, attributes.verb) {
             return false;
         }
         match attributes.target {
             Target::Path(path) => self.urls.iter().any(|pattern| url_matches(pattern, path)),
             Target::Resource { group, resource, subresource, name, .. } => {
-                has_or_star(&self.groups, group)
+                contains_or_wildcard(&self.groups, group)
                     && self.resources.iter().any(|rule| resource_matches(rule, resource, subresource))
-                    && (self.names.is_empty() || has(&self.names, name))
+                    && (self.names.is_empty() || contains(&self.names, name))
             }
         }
     }

@@ -159,7 +159,7 @@ fn a_node_may_access_only_its_own_objects() {
     let a = Authorizer::new(Box::new(Held(Arc::clone(&pods))));
     let change = |now: &[&Value]| {
         *pods.lock().unwrap() = now.iter().map(|pod| (*pod).clone()).collect();
-        a.pods_changed("n1");
+        a.invalidate_node("n1");
     };
     let n1 = user("system:node:n1", &["system:nodes", "system:authenticated"]);
     let pod = value(

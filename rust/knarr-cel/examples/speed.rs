@@ -43,7 +43,7 @@ fn main() {
             Ok(expression) => expression,
             Err(why) => panic!("{why}"),
         };
-        let evaluate = || expression.evaluate(Val::read(&object, &root).into_iter().collect(), 1_000_000);
+        let evaluate = || expression.evaluate(Val::from_typed_json(&object, &root).into_iter().collect(), 1_000_000);
         let compiled = nanoseconds(1_000, || drop(std::hint::black_box(compile())));
         let evaluated = nanoseconds(100_000, || drop(std::hint::black_box(evaluate())));
         println!("{compiled:>6.0} ns {evaluated:>6.0} ns {:>6}  {source}", evaluate().cost);

@@ -65,7 +65,7 @@ pub struct Inputs<'a> {
 }
 
 #[derive(Debug)]
-enum Variable<'a> {
+enum VariableState<'a> {
     Unread,
     /// The variable is being computed, so reading it now would be a cycle.
     InProgress,
@@ -87,7 +87,7 @@ impl std::error::Error for BudgetExhausted {}
 pub struct Activation<'a, 'q> {
     given: Vec<Val<'a>>,
     variables: &'a Variables,
-    values: RefCell<Vec<Variable<'a>>>,
+    values: RefCell<Vec<VariableState<'a>>>,
     /// The cost of the variables that were computed since the last evaluation.
     variables_cost: Cell<u64>,
     depth: Cell<usize>,
@@ -109,12 +109,12 @@ impl<'a, 'q> Activation<'a, 'q> {
         };
         // The values must be in the order of `admission::VARIABLES`.
         let objects = [given.object, given.old_object, given.request, given.namespace_object, given.params];
-        let mut values: Vec<Val<'a>> = objects.into_iter().map(Val::dynamic).collect();
+        let mut values: Vec<Val<'a>> = objects.into_iter().map(Val::from_untyped_json).collect();
         values.extend([authority(authorizer), authority(resource), Val::Variables]);
         Self {
             given: values,
             variables,
-            values: RefCell::new(variables.0.iter().map(|_| Variable::Unread).collect()),
+            values: RefCell::new(variables.0.iter().map(|_| VariableState::Unread).collect()),
             variables_cost: Cell::new(0),
             depth: Cell::new(0),
             budget,
@@ -122,12 +122,12 @@ impl<'a, 'q> Activation<'a, 'q> {
         }
     }
 
-    pub fn budget(&self) -> u64 {
+    pub fn remaining_budget(&self) -> u64 {
         self.budget
     }
 
     /// Evaluates an expression and charges its cost to the budget.
-    pub fn run(
+    pub fn evaluate_and_charge(
         &mut self,
         compiled: &'a CompiledExpression,
     ) -> std::result::Result<std::result::Result<Val<'a>, String>, BudgetExhausted> {
@@ -148,15 +148,15 @@ impl<'a, 'q> Activation<'a, 'q> {
         (outcome, self.variables_cost.take())
     }
 
-    fn is_unread(&self, at: usize) -> bool {
-        matches!(self.values.borrow().get(at), Some(Variable::Unread))
+    fn is_unevaluated(&self, at: usize) -> bool {
+        matches!(self.values.borrow().get(at), Some(VariableState::Unread))
     }
 
     /// Returns a variable and the variables that it depends on, in declaration order.
     fn dependencies(&self, last: usize) -> Vec<usize> {
         let mut needed = vec![false; last + 1];
         needed[last] = true;
-        for at in (0..=last).rev().filter(|at| self.is_unread(*at)) {
+        for at in (0..=last).rev().filter(|at| self.is_unevaluated(*at)) {
             let expression = self.variables.0[at].1.expression.as_ref().ok().filter(|_| needed[at]);
             for name in expression.map_or(&[][..], |expression| &expression.selected_variables) {
                 if let Some(before) = self.variables.0[..at].iter().rposition(|(known, _)| known == name) {
@@ -167,17 +167,17 @@ impl<'a, 'q> Activation<'a, 'q> {
         (0..=last).filter(|at| needed[*at]).collect()
     }
 
-    fn read(&self, at: usize) {
+    fn ensure_computed(&self, at: usize) {
         let set = |value| self.values.borrow_mut()[at] = value;
-        if !self.is_unread(at) {
+        if !self.is_unevaluated(at) {
             return;
         }
-        set(Variable::InProgress);
+        set(VariableState::InProgress);
         let (name, compiled) = &self.variables.0[at];
-        set(Variable::Known(self.compute(name, compiled)));
+        set(VariableState::Known(self.evaluate_variable(name, compiled)));
     }
 
-    fn compute(&self, name: &str, compiled: &'a CompiledExpression) -> Result<Val<'a>> {
+    fn evaluate_variable(&self, name: &str, compiled: &'a CompiledExpression) -> Result<Val<'a>> {
         let failed = |how: &str, why: String| {
             EvalError::Error(format!("composited variable {} fails to {how}: {why}", quote(name)).into())
         };
@@ -191,17 +191,17 @@ impl<'a, 'q> Activation<'a, 'q> {
 impl<'a> Host<'a> for Activation<'a, '_> {
     fn variable(&self, name: &str) -> Option<Result<Val<'a>>> {
         let at = self.variables.0.iter().rposition(|(known, _)| known == name)?;
-        if self.is_unread(at) {
+        if self.is_unevaluated(at) {
             if self.depth.get() >= DEPTH_MAX {
                 return None;
             }
             self.depth.set(self.depth.get() + 1);
-            self.dependencies(at).into_iter().for_each(|at| self.read(at));
+            self.dependencies(at).into_iter().for_each(|at| self.ensure_computed(at));
             self.depth.set(self.depth.get() - 1);
         }
         match self.values.borrow().get(at)? {
-            Variable::Known(value) => Some(value.clone()),
-            Variable::Unread | Variable::InProgress => None,
+            VariableState::Known(value) => Some(value.clone()),
+            VariableState::Unread | VariableState::InProgress => None,
         }
     }
 
@@ -238,7 +238,7 @@ mod tests {
         {
             let source = format!("{user}.{scale}.check('{verb}').allowed()");
             let compiled = CompiledExpression::new(&source, &Environment::new(false), &[Type::Bool]);
-            let result = Activation::new(&inputs, &variables, u64::MAX, &authorize).run(&compiled);
+            let result = Activation::new(&inputs, &variables, u64::MAX, &authorize).evaluate_and_charge(&compiled);
             assert!(matches!(result, Ok(Ok(Val::Bool(allowed))) if allowed == expected), "{source}");
         }
     }
@@ -269,7 +269,7 @@ mod tests {
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, u64::MAX, &refuse);
         let compiled = CompiledExpression::new("variables.v1999 == 1", &environment, &[]);
-        assert!(matches!(activation.run(&compiled), Ok(Ok(Val::Bool(true)))));
+        assert!(matches!(activation.evaluate_and_charge(&compiled), Ok(Ok(Val::Bool(true)))));
     }
 
     #[test]
@@ -280,7 +280,7 @@ mod tests {
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, 1000, &refuse);
         let compiled = CompiledExpression::new("variables.a", &environment, &[]);
-        let why = activation.run(&compiled).expect("it is cheap").expect_err("it has no value");
+        let why = activation.evaluate_and_charge(&compiled).expect("it is cheap").expect_err("it has no value");
         assert!(why.ends_with("composited variable \"a\" fails to evaluate: no such key: a"), "{why}");
     }
 
@@ -291,7 +291,7 @@ mod tests {
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&object), &variables, 5, &refuse);
         let compiled = CompiledExpression::new("object.a == 1", &environment, &[Type::Bool]);
-        assert!(activation.run(&compiled).is_ok());
-        assert_eq!(activation.run(&compiled).err(), Some(BudgetExhausted));
+        assert!(activation.evaluate_and_charge(&compiled).is_ok());
+        assert_eq!(activation.evaluate_and_charge(&compiled).err(), Some(BudgetExhausted));
     }
 }

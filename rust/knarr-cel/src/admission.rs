@@ -145,7 +145,7 @@ impl Environment {
 
     /// Declares `variables.NAME` if `variables` is declared. `expression` is None if it did not compile.
     pub fn add_variable(&mut self, name: &str, expression: Option<&Expression>) {
-        let t = expression.map_or(Type::Dyn, |expression| simplify_type(expression.result()));
+        let t = expression.map_or(Type::Dyn, |expression| simplify_type(expression.result_type()));
         let Some(composed) = &mut self.variables_type else { return };
         let fields = &mut Arc::make_mut(composed).fields;
         match fields.iter_mut().find(|(known, _)| known == name) {
@@ -160,7 +160,7 @@ impl Environment {
         declared.extend(self.variables_type.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
         let places = VARIABLES.iter().map(|name| Str::from(*name)).collect();
         let expression = Expression::build(source, &declared, places, &Decl::unknown())?;
-        let result = expression.result();
+        let result = expression.result_type();
         if wanted.is_empty() || wanted.iter().any(|t| t.equals(result, false)) {
             return Ok(expression);
         }
@@ -210,7 +210,7 @@ mod tests {
         let a = environment.compile("[request.name]", &[]).ok();
         environment.add_variable("a", a.as_ref());
         let b = environment.compile("variables.a[0]", &[]).expect("a is known");
-        assert_eq!(b.result().to_string(), "string");
+        assert_eq!(b.result_type().to_string(), "string");
     }
 
     #[test]

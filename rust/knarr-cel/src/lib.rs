@@ -90,7 +90,7 @@ impl Expression {
         let typed: Vec<(Str, Type)> = variables
             .iter()
             .map(|variable| {
-                let t = variable.decl.type_named("selfType");
+                let t = variable.decl.to_cel_type("selfType");
                 (variable.name.into(), if variable.optional { Type::optional(t) } else { t })
             })
             .collect();
@@ -119,20 +119,20 @@ impl Expression {
         }
         let estimate = estimate::estimate(&ast, root, &checked, decl);
         Ok(Self {
-            used: places.iter().map(|name| ast.mentions(name)).collect(),
-            selected_variables: ast.fields_of("variables"),
+            used: places.iter().map(|name| ast.has_identifier(name)).collect(),
+            selected_variables: ast.selected_fields_of("variables"),
             root: plan::plan(&ast, root, &checked, places).map_err(Error::Constant)?,
             result: checked.type_of(root).clone(),
             cost_max: estimate.max,
         })
     }
 
-    pub fn result(&self) -> &Type {
+    pub fn result_type(&self) -> &Type {
         &self.result
     }
 
     /// Whether the expression reads the variable with this index.
-    pub fn uses(&self, variable: usize) -> bool {
+    pub fn uses_variable(&self, variable: usize) -> bool {
         self.used.get(variable).copied().unwrap_or(false)
     }
 

@@ -121,10 +121,10 @@ impl Decl {
         let mut bytes_min = 2;
         let mut fields = Vec::new();
         for Property { name, decl, always } in properties {
-            if always && decl.is_known() {
+            if always && decl.has_known_type() {
                 bytes_min += name.len() as u64 + decl.bytes_min + 4;
             }
-            let escaped = crate::escape::escape(name).filter(|_| decl.is_known());
+            let escaped = crate::escape::escape(name).filter(|_| decl.has_known_type());
             fields.push(Field { name: escaped, json_name: name.into(), decl });
         }
         fields.sort_by(|a, b| a.name.cmp(&b.name));
@@ -137,10 +137,10 @@ impl Decl {
     }
 
     /// Whether expressions can use the value: everything in it must have a type.
-    pub fn is_known(&self) -> bool {
+    pub fn has_known_type(&self) -> bool {
         match &self.kind {
             Kind::Unknown => false,
-            Kind::List(inner, _) | Kind::Map(inner) => inner.is_known(),
+            Kind::List(inner, _) | Kind::Map(inner) => inner.has_known_type(),
             _ => true,
         }
     }

@@ -54,7 +54,7 @@ fn answers_are_those_of_kubernetes() {
                 return answer;
             }
         };
-        answer.set_path(&["type"], expression.result().to_string());
+        answer.set_path(&["type"], expression.result_type().to_string());
         let activation = Activation::new(&given, &variables, u64::MAX, &authorize);
         let (outcome, composed) = activation.evaluate(&expression);
         match &outcome.value {

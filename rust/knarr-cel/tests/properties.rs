@@ -110,7 +110,7 @@ proptest! {
         let Ok(expression) = compile(&source) else { return Ok(()) };
         let (root, object) = (root(), object());
         let run = || {
-            let outcome = expression.evaluate(vec![Val::read(&object, &root).unwrap()], limit);
+            let outcome = expression.evaluate(vec![Val::from_typed_json(&object, &root).unwrap()], limit);
             (outcome.value.map(|value| format!("{value:?}")), outcome.cost)
         };
         let (value, cost) = run();
@@ -137,7 +137,7 @@ proptest! {
         };
         let run = || {
             let mut activation = Activation::new(&given, &variables, limit, &refuse);
-            (activation.run(&compiled).map(|result| result.map(|value| format!("{value:?}"))), activation.budget())
+            (activation.evaluate_and_charge(&compiled).map(|result| result.map(|value| format!("{value:?}"))), activation.remaining_budget())
         };
         let (result, left) = run();
         prop_assert!(left <= limit);
@@ -149,7 +149,7 @@ proptest! {
     fn no_evaluation_costs_much_more_than_its_estimate(source in expression()) {
         let Ok(expression) = compile(&source) else { return Ok(()) };
         let (root, object) = (root(), object());
-        let outcome = expression.evaluate(vec![Val::read(&object, &root).unwrap()], 1_000_000);
+        let outcome = expression.evaluate(vec![Val::from_typed_json(&object, &root).unwrap()], 1_000_000);
         let allowed = expression.cost_max().saturating_mul(3).saturating_add(50);
         prop_assert!(outcome.cost <= allowed, "{source}: {} > {}", outcome.cost, expression.cost_max());
     }

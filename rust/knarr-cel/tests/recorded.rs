@@ -75,10 +75,10 @@ fn answer(source: &str, root: &Arc<Decl>, object: &Value, old: &Value) -> Value 
             return answer;
         }
     };
-    answer.set_path(&["type"], expression.result().to_string());
+    answer.set_path(&["type"], expression.result_type().to_string());
     let estimate = expression.cost_max();
     answer.set_path(&["estimate"], i64::try_from(estimate).map_or(Value::Float(estimate as f64), Value::Int));
-    let read = |json| Val::read(json, root).expect("the data fits its schema");
+    let read = |json| Val::from_typed_json(json, root).expect("the data fits its schema");
     let outcome = expression.evaluate(vec![read(object), Val::some(read(old))], LIMIT);
     match &outcome.value {
         Ok(value) => answer.set_path(&["value"], show(value)),

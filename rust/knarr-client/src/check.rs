@@ -24,7 +24,7 @@ fn check_struct(types: &TypeTable, id: TypeId, value: &Value, path: &str) -> Opt
     map.iter().find_map(|(key, value)| {
         let path = if path.is_empty() { key.to_string() } else { format!("{path}.{key}") };
         let Some(field) = known.field(key) else {
-            let near = nearest(key, known.fields.iter().map(|field| field.name.as_str()));
+            let near = closest_match(key, known.fields.iter().map(|field| field.name.as_str()));
             let hint = near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
             return Some(format!("there is no field {path}{hint}"));
         };
@@ -79,14 +79,14 @@ fn type_mismatch(path: &str, what: &str, value: &Value) -> Option<String> {
 }
 
 /// The closest known word, if it differs in at most a third of the letters.
-fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+fn closest_match<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
-    let near = known.map(|each| (distance(&word, &each.to_lowercase()), each)).min()?;
+    let near = known.map(|each| (edit_distance(&word, &each.to_lowercase()), each)).min()?;
     (near.0 * 3 <= word.chars().count().max(3)).then_some(near.1)
 }
 
 /// The number of letters to insert, delete or replace (Levenshtein distance).
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.chars().enumerate() {

@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
 use crate::error::describe_with_causes;
 use crate::pool::{Lease, Pool, StreamSlot};
-use crate::tls::{ClientCertificate, configs};
+use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
 
 /// How often a request to a busy server is retried, and the longest wait before each attempt.
@@ -86,7 +86,7 @@ impl Client {
         if !config.certificate.is_empty() {
             shown.set(&config.certificate, &config.key)?;
         }
-        let (multiplexed, plain) = configs(config, shown.clone())?;
+        let (multiplexed, plain) = build_tls_configs(config, shown.clone())?;
         let proxy = Proxy::parse(&config.proxy)?;
         let dials = Arc::new(Semaphore::new(DIALS_MAX));
         let dialer = Dialer { multiplexed, plain, server_name: config.server_name.clone(), proxy, dials };
@@ -106,7 +106,7 @@ impl Client {
     /// A client for the same servers with the same credentials, but its own connections. Clients with consecutive
     /// numbers use all servers evenly, also after one has failed.
     #[must_use]
-    pub fn spread(&self, number: usize) -> Self {
+    pub fn with_rotated_servers(&self, number: usize) -> Self {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
@@ -120,7 +120,7 @@ impl Client {
         let first = self.with_servers(self.inner.pool.servers[..1].to_vec());
         let works = first.request(check).await.is_ok_and(|answer| answer.code < 300);
         if works {
-            self.inner.pool.use_first();
+            self.inner.pool.use_first_server();
         }
         works
     }
@@ -133,7 +133,7 @@ impl Client {
     }
 
     /// The warnings that servers have sent since the last call, for the user.
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut self.inner.warnings.lock())
     }
 
@@ -143,13 +143,13 @@ impl Client {
     }
 
     /// Subscribes to the number of connections opened so far.
-    pub(crate) fn opened(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch_opened_connections(&self) -> watch::Receiver<u64> {
         self.inner.pool.opened.subscribe()
     }
 
     /// Closes idle connections. The client can still be used.
     pub fn close(&self) {
-        self.inner.pool.renew();
+        self.inner.pool.clear_connections();
     }
 
     /// Sends a request and reads the whole response. Errors: there was no response; [`Error`] says whether the request
@@ -175,7 +175,7 @@ impl Client {
             let (response, held, server) = self.send(call).await?;
             let code = response.status().as_u16();
             let retry_after = retry_after(&response);
-            self.keep_warnings(response.headers());
+            self.record_warnings(response.headers());
             let body = match response.into_body().collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) if call.method == Method::GET && broken < BROKEN_RETRIES => {
@@ -184,13 +184,13 @@ impl Client {
                 }
                 Err(error) => return Err(broken_connection(call, &error)),
             };
-            self.give_back(held);
+            self.release_connection(held);
             if let (429 | 503, Some(seconds)) = (code, retry_after)
                 && busy < BUSY_RETRIES
             {
                 busy += 1;
                 if code == 503 {
-                    self.inner.pool.avoid(server);
+                    self.inner.pool.fail_over_from(server);
                 }
                 tokio::time::sleep(Duration::from_secs(seconds).min(BUSY_WAIT_MAX)).await;
                 continue;
@@ -219,7 +219,7 @@ impl Client {
             let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
             let body =
                 response.into_body().collect().await.map_err(|error| broken_connection(call, &error))?.to_bytes();
-            self.give_back(held);
+            self.release_connection(held);
             Ok(Err(Answer { code, retry_after, body }))
         })
     }
@@ -231,7 +231,7 @@ impl Client {
             let pool = &self.inner.pool;
             let mut failure = None;
             for server in &pool.servers {
-                match pool.dialer.upgradable(server).await {
+                match pool.dialer.connect_for_upgrade(server).await {
                     Ok(sender) => {
                         let uri = server.uri(path, false)?;
                         let mut request = Request::builder().uri(uri).header(HOST, server.host_header.clone());
@@ -258,7 +258,7 @@ impl Client {
         loop {
             let (header, certificate) = inner.credentials.header().await?;
             if certificate {
-                inner.pool.renew();
+                inner.pool.clear_connections();
             }
             let began = Instant::now();
             let record = |server: usize, status| {
@@ -267,11 +267,11 @@ impl Client {
             let lease = inner.pool.lease().await.inspect_err(|_| record(0, None))?;
             let (sent, held, server) = match lease {
                 Lease::Many { mut sender, place, server } => {
-                    let request = self.build(call, &inner.pool.servers[server], header, true)?;
+                    let request = self.build_request(call, &inner.pool.servers[server], header, true)?;
                     (sender.send_request(request).await, ConnectionGuard::Many(place), server)
                 }
                 Lease::One { mut sender, server } => {
-                    let request = self.build(call, &inner.pool.servers[server], header, false)?;
+                    let request = self.build_request(call, &inner.pool.servers[server], header, false)?;
                     (sender.send_request(request).await, ConnectionGuard::One(sender, server), server)
                 }
             };
@@ -293,7 +293,7 @@ impl Client {
         }
     }
 
-    fn build(
+    fn build_request(
         &self,
         call: &Call,
         server: &Server,
@@ -319,15 +319,15 @@ impl Client {
         Ok(request)
     }
 
-    fn keep_warnings(&self, headers: &HeaderMap) {
+    fn record_warnings(&self, headers: &HeaderMap) {
         if headers.contains_key(WARNING) {
             let mut warnings = self.inner.warnings.lock();
             let room = WARNINGS_MAX.saturating_sub(warnings.len());
-            warnings.extend(headers.get_all(WARNING).iter().filter_map(warning).take(room));
+            warnings.extend(headers.get_all(WARNING).iter().filter_map(parse_warning).take(room));
         }
     }
 
-    fn give_back(&self, held: ConnectionGuard) {
+    fn release_connection(&self, held: ConnectionGuard) {
         if let ConnectionGuard::One(sender, server) = held {
             tokio::spawn(self.inner.pool.clone().release(sender, server));
         }
@@ -347,7 +347,7 @@ fn retry_after(response: &Response<Incoming>) -> Option<u64> {
 }
 
 /// The text of a header such as `299 - "unknown field \"spec.a\""`.
-fn warning(header: &HeaderValue) -> Option<String> {
+fn parse_warning(header: &HeaderValue) -> Option<String> {
     let quoted = std::str::from_utf8(header.as_bytes()).ok()?.split_once('"')?.1.strip_suffix('"')?;
     let mut text = String::with_capacity(quoted.len());
     let mut characters = quoted.chars();
@@ -417,7 +417,7 @@ mod tests {
 
     #[test]
     fn a_warning_is_unquoted() {
-        let text = |header| warning(&HeaderValue::from_static(header));
+        let text = |header| parse_warning(&HeaderValue::from_static(header));
         assert_eq!(text(r#"299 - "unknown field \"spec.a\"""#).as_deref(), Some(r#"unknown field "spec.a""#));
         assert_eq!(text("299 -"), None);
     }

@@ -40,7 +40,7 @@ pub struct Credentials {
 impl Credentials {
     pub fn new(login: Login, shown: Arc<ClientCertificate>) -> Result<Self, Error> {
         let header = match &login {
-            Login::Token(token) => Some(bearer(token)?),
+            Login::Token(token) => Some(bearer_header(token)?),
             Login::Basic(pair) => Some(sensitive_header(format!("Basic {}", STANDARD.encode(pair)))?),
             Login::None | Login::File(_) | Login::Exec(_) | Login::Certificate { .. } => None,
         };
@@ -56,7 +56,7 @@ impl Credentials {
 
     /// Uses another bearer token from now on.
     pub fn set_token(&self, token: &str) -> Result<(), Error> {
-        let header = Some(bearer(token)?);
+        let header = Some(bearer_header(token)?);
         *self.login.lock() = Login::Token(token.to_owned());
         *self.current.lock() = CachedHeader { header, due: None };
         Ok(())
@@ -76,10 +76,16 @@ impl Credentials {
             Login::File(path) => {
                 let text = std::fs::read_to_string(&path)
                     .map_err(|error| Error::Credentials(format!("the token file {path} cannot be read: {error}")))?;
-                (CachedHeader { header: Some(bearer(text.trim())?), due: Some(Instant::now() + FILE_AGE_MAX) }, false)
+                (
+                    CachedHeader {
+                        header: Some(bearer_header(text.trim())?),
+                        due: Some(Instant::now() + FILE_AGE_MAX),
+                    },
+                    false,
+                )
             }
             Login::Certificate { certificate, key } => {
-                let changed = self.certificate(&certificate, &key)?;
+                let changed = self.reload_certificate(&certificate, &key)?;
                 (CachedHeader { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }, changed)
             }
             Login::Exec(exec) => {
@@ -96,7 +102,7 @@ impl Credentials {
 
     /// Loads the current certificate files. Returns whether the certificate has changed. If the files are just being
     /// written, the old one stays in use.
-    fn certificate(&self, certificate: &str, key: &str) -> Result<bool, Error> {
+    fn reload_certificate(&self, certificate: &str, key: &str) -> Result<bool, Error> {
         let read = |path: &str| {
             std::fs::read(path)
                 .map_err(|error| Error::Credentials(format!("the client certificate {path} cannot be read: {error}")))
@@ -129,7 +135,7 @@ fn sensitive_header(text: String) -> Result<HeaderValue, Error> {
     Ok(value)
 }
 
-fn bearer(token: &str) -> Result<HeaderValue, Error> {
+fn bearer_header(token: &str) -> Result<HeaderValue, Error> {
     sensitive_header(format!("Bearer {token}"))
 }
 
@@ -153,7 +159,7 @@ fn run_plugin(exec: &Exec, shown: &ClientCertificate) -> Result<(CachedHeader, b
     let answer: serde_json::Value =
         serde_json::from_slice(&output.stdout).map_err(|error| fail(format!("did not return JSON: {error}")))?;
     let text = |name: &str| answer["status"][name].as_str().filter(|text| !text.is_empty());
-    let header = text("token").map(bearer).transpose()?;
+    let header = text("token").map(bearer_header).transpose()?;
     let certificate = match (text("clientCertificateData"), text("clientKeyData")) {
         (Some(certificate), Some(key)) => {
             shown.set(certificate.as_bytes(), key.as_bytes())?;

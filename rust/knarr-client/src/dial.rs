@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// little CPU time that all would keep timing out.
 pub const DIALS_MAX: usize = 256;
 /// A TCP connect releases its dial permit after this long: it needs no CPU, and must not delay other dials.
-const PERMIT_WHILE_SILENT: Duration = Duration::from_millis(100);
+const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,7 +40,7 @@ const PROXY_ANSWER_BYTES_MAX: usize = 8 << 10;
 /// The common interface of TLS and TCP streams.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-pub type Wire = Box<dyn Io>;
+pub type BoxedStream = Box<dyn Io>;
 
 pub type Body = Full<Bytes>;
 
@@ -76,7 +76,7 @@ impl Proxy {
             return Ok(None);
         }
         let wrong = || {
-            let shown = without_login(url);
+            let shown = redact_credentials(url);
             Error::Config(format!("proxy {shown:?}: only http://HOST:PORT and socks5://HOST:PORT are supported"))
         };
         let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
@@ -101,7 +101,7 @@ impl Proxy {
 }
 
 /// A URL for messages, with `***` instead of its user and password.
-fn without_login(url: &str) -> String {
+fn redact_credentials(url: &str) -> String {
     let Some((before, address)) = url.rsplit_once('@') else { return url.to_owned() };
     let scheme = before.find("://").map_or("", |at| &before[..at + 3]);
     format!("{scheme}***@{address}")
@@ -122,8 +122,8 @@ fn percent_decoded(text: &str) -> Vec<u8> {
 
 impl Dialer {
     /// A connection for requests, with HTTP/2 if the server supports it.
-    pub async fn sender(&self, server: &Server) -> Result<Sender, Error> {
-        let (wire, multiplexed) = self.wire(server, &self.multiplexed).await?;
+    pub async fn connect_http(&self, server: &Server) -> Result<Sender, Error> {
+        let (wire, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
@@ -144,8 +144,8 @@ impl Dialer {
     }
 
     /// A connection for a single request that will be upgraded.
-    pub async fn upgradable(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
-        let (wire, _) = self.wire(server, &self.plain).await?;
+    pub async fn connect_for_upgrade(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
+        let (wire, _) = self.connect_stream(server, &self.plain).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         let (sender, connection) = http1::handshake(TokioIo::new(wire)).await.map_err(failed)?;
         tokio::spawn(connection.with_upgrades());
@@ -153,11 +153,11 @@ impl Dialer {
     }
 
     /// A stream to a server, and whether it uses HTTP/2.
-    async fn wire(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(Wire, bool), Error> {
+    async fn connect_stream(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(BoxedStream, bool), Error> {
         let mut permit = self.dials.acquire().await.ok(); // the semaphore is never closed
         let dial = async {
-            let mut connecting = std::pin::pin!(self.tcp(server));
-            let tcp = match tokio::time::timeout(PERMIT_WHILE_SILENT, &mut connecting).await {
+            let mut connecting = std::pin::pin!(self.connect_tcp(server));
+            let tcp = match tokio::time::timeout(CONNECT_PERMIT_HOLD_MAX, &mut connecting).await {
                 Ok(connected) => connected?,
                 Err(_) => {
                     permit.take();
@@ -165,21 +165,22 @@ impl Dialer {
                 }
             };
             if !server.secure {
-                return Ok((Box::new(tcp) as Wire, false));
+                return Ok((Box::new(tcp) as BoxedStream, false));
             }
             let name = if self.server_name.is_empty() { server.host.clone() } else { self.server_name.clone() };
             let name = ServerName::try_from(name.clone())
                 .map_err(|_| Error::Config(format!("{name:?} is not a valid server name for TLS")))?;
             let connected = TlsConnector::from(tls.clone()).connect(name, tcp).await;
-            let stream = connected.map_err(|error| Error::Unreachable(format!("{server}: {}", explain(&error))))?;
+            let stream = connected
+                .map_err(|error| Error::Unreachable(format!("{server}: {}", describe_handshake_error(&error))))?;
             let multiplexed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            Ok((Box::new(stream) as Wire, multiplexed))
+            Ok((Box::new(stream) as BoxedStream, multiplexed))
         };
         let late = || Error::Unreachable(format!("{server}: no connection within {} s", CONNECT_TIMEOUT.as_secs()));
         tokio::time::timeout(CONNECT_TIMEOUT, dial).await.map_err(|_| late())?
     }
 
-    async fn tcp(&self, server: &Server) -> Result<TcpStream, Error> {
+    async fn connect_tcp(&self, server: &Server) -> Result<TcpStream, Error> {
         let (host, port) = match &self.proxy {
             Some(proxy) => (proxy.host.as_str(), proxy.port),
             None => (server.host.as_str(), server.port),
@@ -196,8 +197,11 @@ impl Dialer {
         // Ignore errors: without TCP_NODELAY the connection is only slower.
         let _ = stream.set_nodelay(true);
         if let Some(proxy) = &self.proxy {
-            let done =
-                if proxy.socks { socks(&mut stream, server).await } else { tunnel(&mut stream, server, proxy).await };
+            let done = if proxy.socks {
+                open_socks_tunnel(&mut stream, server).await
+            } else {
+                open_http_tunnel(&mut stream, server, proxy).await
+            };
             done.map_err(failed)?;
         }
         Ok(stream)
@@ -205,7 +209,7 @@ impl Dialer {
 }
 
 /// Explains a failed handshake, and what to do.
-fn explain(error: &std::io::Error) -> String {
+fn describe_handshake_error(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let Some(rustls::Error::InvalidCertificate(why)) = cause else { return format!("TLS: {error}") };
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
@@ -228,7 +232,7 @@ fn proxy_error(why: impl Into<String>) -> std::io::Error {
 }
 
 /// Opens a tunnel through an HTTP proxy with `CONNECT` (RFC 9110).
-async fn tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::io::Result<()> {
+async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::io::Result<()> {
     let to = if server.host.contains(':') {
         format!("[{}]:{}", server.host, server.port)
     } else {
@@ -256,7 +260,7 @@ async fn tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::
 }
 
 /// SOCKS 5 without a password; the proxy resolves the name (RFC 1928).
-async fn socks(stream: &mut TcpStream, server: &Server) -> std::io::Result<()> {
+async fn open_socks_tunnel(stream: &mut TcpStream, server: &Server) -> std::io::Result<()> {
     let length = u8::try_from(server.host.len()).map_err(|_| proxy_error("the host's name is too long for SOCKS"))?;
     stream.write_all(&[5, 1, 0]).await?;
     let mut chosen = [0; 2];

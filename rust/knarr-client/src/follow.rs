@@ -65,7 +65,7 @@ pub trait Receiver: Send + Sync {
 
 impl Receiver for Feed {
     fn begin(&self) {
-        Feed::begin(self);
+        Feed::begin_list(self);
     }
 
     fn page(&self, body: &[u8]) -> Result<Page, knarr_view::Error> {
@@ -73,11 +73,11 @@ impl Receiver for Feed {
     }
 
     fn finish(&self, revision: &str) {
-        Feed::finish(self, revision);
+        Feed::finish_list(self, revision);
     }
 
     fn reset(&self) {
-        Feed::reset(self);
+        Feed::discard_partial_event(self);
     }
 
     fn chunk(&self, body: &[u8]) -> Result<u64, knarr_view::Error> {
@@ -159,33 +159,33 @@ impl Client {
     pub fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short: 0 };
-            let mut opened = self.opened();
+            let mut opened = self.watch_opened_connections();
             loop {
                 opened.mark_unchanged();
-                match self.round(&follow, &*feed, &*observer, &mut state).await {
+                match self.list_and_watch(&follow, &*feed, &*observer, &mut state).await {
                     Ok(()) => {}
                     Err(Interruption::Expired) => {
                         state.revision.clear();
-                        pause(&mut state, None).await;
+                        back_off(&mut state, None).await;
                     }
                     Err(Interruption::Unreachable(why)) => {
                         observer.failed(&why);
                         // End the back-off early if another request of this client reaches a server.
                         tokio::select! {
-                            () = pause(&mut state, None) => {}
+                            () = back_off(&mut state, None) => {}
                             _ = opened.changed() => {}
                         }
                     }
                     Err(Interruption::Failed { why, retry_after }) => {
                         observer.failed(&why);
-                        pause(&mut state, retry_after).await;
+                        back_off(&mut state, retry_after).await;
                     }
                 }
             }
         })
     }
 
-    async fn round(
+    async fn list_and_watch(
         &self,
         follow: &Follow,
         feed: &dyn Receiver,
@@ -209,7 +209,7 @@ impl Client {
         let any = if newest { "" } else { "&resourceVersion=0&resourceVersionMatch=NotOlderThan" };
         let mut query = format!("limit={}{any}", follow.page);
         loop {
-            let answer = self.request(&call(follow, &query, &follow.list_accept)).await?;
+            let answer = self.request(&build_get(follow, &query, &follow.list_accept)).await?;
             if answer.code >= 400 {
                 return Err(classify_response(&answer));
             }
@@ -234,7 +234,7 @@ impl Client {
             format!("watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&resourceVersion={}", state.revision);
         let began = Instant::now();
         feed.reset();
-        let mut stream = match self.stream(&call(follow, &query, &follow.accept)).await? {
+        let mut stream = match self.stream(&build_get(follow, &query, &follow.accept)).await? {
             Ok(stream) => stream,
             Err(answer) => return Err(classify_response(&answer)),
         };
@@ -259,14 +259,14 @@ impl Client {
         if ended.is_ok() && began.elapsed() < Duration::from_secs(1) {
             state.short += 1;
             if state.short > SHORT_WATCHES_MAX {
-                pause(state, None).await;
+                back_off(state, None).await;
             }
         }
         ended
     }
 }
 
-fn call(follow: &Follow, query: &str, accept: &HeaderValue) -> Call {
+fn build_get(follow: &Follow, query: &str, accept: &HeaderValue) -> Call {
     let and = if follow.select.is_empty() { "" } else { "&" };
     Call {
         method: Method::GET,
@@ -278,7 +278,7 @@ fn call(follow: &Follow, query: &str, accept: &HeaderValue) -> Call {
     }
 }
 
-async fn pause(state: &mut State, asked: Option<u64>) {
+async fn back_off(state: &mut State, asked: Option<u64>) {
     let jitter = state.backoff.mul_f64((random() % 1000) as f64 / 1000.0);
     let pause = asked.map_or(state.backoff + jitter, Duration::from_secs);
     state.backoff = (state.backoff * 2).min(BACKOFF_MAX);

@@ -62,7 +62,7 @@ impl Client {
             let (mut waiting, mut sent, mut failed) = (group.iter(), FuturesUnordered::new(), false);
             loop {
                 for &at in waiting.by_ref().take(CONCURRENT_MAX - sent.len()) {
-                    sent.push(self.indexed_step(at, &steps[at]));
+                    sent.push(self.execute_indexed_step(at, &steps[at]));
                 }
                 let Some((at, outcome)) = sent.next().await else { break };
                 failed |= outcome.is_failure();
@@ -75,11 +75,11 @@ impl Client {
         done
     }
 
-    async fn indexed_step(&self, at: usize, step: &Step) -> (usize, StepResult) {
-        (at, self.step(step).await)
+    async fn execute_indexed_step(&self, at: usize, step: &Step) -> (usize, StepResult) {
+        (at, self.execute_step(step).await)
     }
 
-    async fn step(&self, step: &Step) -> StepResult {
+    async fn execute_step(&self, step: &Step) -> StepResult {
         match self.request(&step.call).await {
             Err(error) => StepResult::Failed(error),
             Ok(answer) if answer.code >= 400 => {

@@ -88,16 +88,16 @@ impl Pool {
     }
 
     /// Forgets all connections, so that new ones use the changed settings. Running requests continue.
-    pub fn renew(&self) {
+    pub fn clear_connections(&self) {
         self.many.lock().clear();
         self.idle.lock().clear();
     }
 
     /// Switches to the next server, if `server` is still the current one.
-    pub fn avoid(&self, server: usize) {
+    pub fn fail_over_from(&self, server: usize) {
         let next = (server + 1) % self.servers.len();
         if self.current.compare_exchange(server, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() && next != server {
-            self.renew();
+            self.clear_connections();
         }
     }
 
@@ -107,9 +107,9 @@ impl Pool {
     }
 
     /// Uses the first server again. Running requests continue.
-    pub fn use_first(&self) {
+    pub fn use_first_server(&self) {
         self.current.store(0, Ordering::Relaxed);
-        self.renew();
+        self.clear_connections();
     }
 
     fn lease_existing(&self) -> Option<Lease> {
@@ -134,7 +134,7 @@ impl Pool {
         let mut failure = Error::Config("no server is named".to_owned());
         for _ in 0..self.servers.len() {
             let server = self.current.load(Ordering::Relaxed);
-            let sender = self.dialer.sender(&self.servers[server]).await;
+            let sender = self.dialer.connect_http(&self.servers[server]).await;
             if sender.is_ok() {
                 self.opened.send_modify(|count| *count += 1);
             }
@@ -150,7 +150,7 @@ impl Pool {
                 }
                 Err(error) => {
                     failure = error;
-                    self.avoid(server);
+                    self.fail_over_from(server);
                 }
             }
         }

@@ -28,14 +28,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// `v5.channel.k8s.io`: closes the channel whose number is in the next byte.
 const CLOSE: u8 = 255;
 
-type Wire = WebSocketStream<TokioIo<Upgraded>>;
+type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Data on numbered channels, in both directions.
 pub struct Socket {
     /// The subprotocol that the server chose.
     pub protocol: String,
-    sink: Mutex<SplitSink<Wire, Message>>,
-    stream: Mutex<SplitStream<Wire>>,
+    sink: Mutex<SplitSink<WebSocket, Message>>,
+    stream: Mutex<SplitStream<WebSocket>>,
 }
 
 impl Socket {

@@ -95,7 +95,7 @@ fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
 }
 
 /// Returns two TLS configurations: one that prefers HTTP/2, and one with only HTTP/1.1 for upgrades.
-pub fn configs(
+pub fn build_tls_configs(
     config: &Config,
     shown: Arc<ClientCertificate>,
 ) -> Result<(Arc<ClientConfig>, Arc<ClientConfig>), Error> {

@@ -48,20 +48,22 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     }
     let mut reply = response_to(&request);
     if request.metadata.op_code != OpCode::Query {
-        return finish(reply, ResponseCode::NotImp, &request, transport);
+        return finish_response(reply, ResponseCode::NotImp, &request, transport);
     }
-    let [question] = &request.queries[..] else { return finish(reply, ResponseCode::FormErr, &request, transport) };
+    let [question] = &request.queries[..] else {
+        return finish_response(reply, ResponseCode::FormErr, &request, transport);
+    };
     let (name, kind) = (question.name(), question.query_type());
-    let records_max = usize::from(bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
+    let records_max = usize::from(response_bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
     let zone = Zone { index, domain: zone, rotation: spin, records_max };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {
-            return finish(reply, ResponseCode::Refused, &request, transport);
+            return finish_response(reply, ResponseCode::Refused, &request, transport);
         }
         zone.resolve(name, kind)
     } else {
-        let Some(names) = zone.reverse(name, kind) else { return Answer::Forward };
+        let Some(names) = zone.reverse_lookup(name, kind) else { return Answer::Forward };
         Some(names)
     };
     reply.metadata.authoritative = true;
@@ -72,7 +74,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
         reply.authorities.extend(zone.start_of_authority());
     }
     let outside = unresolved_alias(&reply.answers, kind).cloned();
-    match (finish(reply, code, &request, transport), outside) {
+    match (finish_response(reply, code, &request, transport), outside) {
         (Answer::Reply(reply), Some(target)) => {
             let mut further = Message::new(request.metadata.id, MessageType::Query, OpCode::Query);
             further.metadata.recursion_desired = true;
@@ -80,7 +82,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
             if request.edns.is_some() {
                 further.set_edns(own_edns());
             }
-            let bytes_max = bytes_max(&request, transport);
+            let bytes_max = response_bytes_max(&request, transport);
             further.to_vec().map_or(Answer::Reply(reply.clone()), |question| Answer::Chase {
                 reply,
                 question,
@@ -108,7 +110,7 @@ pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
 /// An upstream server's response to `query`, shortened if that server has ignored the client's size limit.
 pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transport) -> Vec<u8> {
     let shortened = || {
-        let bytes_max = bytes_max(&Message::from_vec(query).ok()?, transport);
+        let bytes_max = response_bytes_max(&Message::from_vec(query).ok()?, transport);
         if response.len() > usize::from(bytes_max) {
             encode(Message::from_vec(&response).ok()?, bytes_max)
         } else {
@@ -122,7 +124,7 @@ pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transpo
 /// without it, and wait for their timeout.
 pub fn server_failure(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
-    match finish(response_to(&request), ResponseCode::ServFail, &request, transport) {
+    match finish_response(response_to(&request), ResponseCode::ServFail, &request, transport) {
         Answer::Reply(reply) => Some(reply),
         _ => None,
     }
@@ -138,7 +140,7 @@ fn response_to(request: &Message) -> Message {
 }
 
 /// Completes a response and encodes it within the client's size limit.
-fn finish(mut reply: Message, code: ResponseCode, request: &Message, transport: Transport) -> Answer {
+fn finish_response(mut reply: Message, code: ResponseCode, request: &Message, transport: Transport) -> Answer {
     reply.metadata.response_code = code;
     if let Some(theirs) = &request.edns {
         if theirs.version() > 0 {
@@ -146,7 +148,7 @@ fn finish(mut reply: Message, code: ResponseCode, request: &Message, transport: 
         }
         reply.set_edns(own_edns());
     }
-    encode(reply, bytes_max(request, transport)).map_or(Answer::Drop, Answer::Reply)
+    encode(reply, response_bytes_max(request, transport)).map_or(Answer::Drop, Answer::Reply)
 }
 
 fn own_edns() -> Edns {
@@ -156,7 +158,7 @@ fn own_edns() -> Edns {
     edns
 }
 
-fn bytes_max(request: &Message, transport: Transport) -> u16 {
+fn response_bytes_max(request: &Message, transport: Transport) -> u16 {
     match (transport, &request.edns) {
         (Transport::Tcp, _) => u16::MAX,
         (Transport::Udp, Some(edns)) => edns.max_payload().clamp(UDP_BYTES, UDP_BYTES_MAX),

@@ -67,10 +67,13 @@ impl Zone<'_> {
     }
 
     /// The names of an address, if `name` is a reverse name and the cluster has that address.
-    pub fn reverse(&self, name: &Name, kind: RecordType) -> Option<Records> {
+    pub fn reverse_lookup(&self, name: &Name, kind: RecordType) -> Option<Records> {
         let names = self.index.names_of(with_labels(name, reverse_address)?, self.records_max);
-        let data = names.iter().filter_map(|each| self.name(&format!("{each}.svc"))).map(|each| RData::PTR(PTR(each)));
-        (!names.is_empty()).then(|| records(name, kind, data))
+        let data = names
+            .iter()
+            .filter_map(|each| self.qualified_name(&format!("{each}.svc")))
+            .map(|each| RData::PTR(PTR(each)));
+        (!names.is_empty()).then(|| records_of_type(name, kind, data))
     }
 
     /// None: the name does not exist. Aliases within the zone are followed, and left out if they lead to no record.
@@ -88,27 +91,28 @@ impl Zone<'_> {
     }
 
     pub fn start_of_authority(&self) -> Option<Record> {
-        let soa = SOA::new(self.name("ns.dns")?, self.name("hostmaster")?, 1, 7200, 1800, 86400, TTL);
+        let soa =
+            SOA::new(self.qualified_name("ns.dns")?, self.qualified_name("hostmaster")?, 1, 7200, 1800, 86400, TTL);
         Some(Record::from_rdata(Name::from_ascii(format!("{}.", self.domain)).ok()?, TTL, RData::SOA(soa)))
     }
 
-    fn name(&self, inner: &str) -> Option<Name> {
+    fn qualified_name(&self, inner: &str) -> Option<Name> {
         Name::from_ascii(format!("{inner}.{}.", self.domain)).ok()
     }
 
     fn look_up(&self, name: &Name, kind: RecordType) -> Option<Records> {
         with_labels(name, |labels| match self.strip_domain(labels)? {
             [] if kind == RecordType::NS => self.name_server(name),
-            [] => Some(records(name, kind, self.start_of_authority().map(|soa| soa.data))),
+            [] => Some(records_of_type(name, kind, self.start_of_authority().map(|soa| soa.data))),
             ["svc" | "pod"] => Some(Records::default()),
-            ["dns-version"] => Some(records(name, kind, [RData::TXT(TXT::new(vec![SPECIFICATION.into()]))])),
-            ["ns", "dns"] => Some(records(name, kind, self.server_addresses())),
+            ["dns-version"] => Some(records_of_type(name, kind, [RData::TXT(TXT::new(vec![SPECIFICATION.into()]))])),
+            ["ns", "dns"] => Some(records_of_type(name, kind, self.server_addresses())),
             [namespace, "svc" | "pod"] => self.index.has_namespace(namespace).then(Records::default),
             [dashed, namespace, "pod"] if self.index.has_namespace(namespace) => {
-                Some(records(name, kind, [address_data(dashed_address(dashed)?)]))
+                Some(records_of_type(name, kind, [address_data(dashed_address(dashed)?)]))
             }
             [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
-                Service::External { name: target } if rest.is_empty() => alias(name, kind, target),
+                Service::External { name: target } if rest.is_empty() => alias_records(name, kind, target),
                 found => self.target_records(name, kind, (service, namespace), self.targets(found, rest, kind)?),
             },
             _ => None,
@@ -120,9 +124,9 @@ impl Zone<'_> {
     }
 
     fn name_server(&self, name: &Name) -> Option<Records> {
-        let server = self.name(&format!("{}.{}.svc", SERVER.1, SERVER.0))?;
+        let server = self.qualified_name(&format!("{}.{}.svc", SERVER.1, SERVER.0))?;
         let additional = self.server_addresses().map(|data| Record::from_rdata(server.clone(), TTL, data)).collect();
-        Some(Records { additional, ..records(name, RecordType::NS, [RData::NS(NS(server))]) })
+        Some(Records { additional, ..records_of_type(name, RecordType::NS, [RData::NS(NS(server))]) })
     }
 
     fn target_records<'s>(
@@ -139,7 +143,7 @@ impl Zone<'_> {
         if kind != RecordType::SRV {
             let asked = |address: &IpAddr| kind == RecordType::ANY || address_data(*address).record_type() == kind;
             let unique = targets.map(|each| each.address).filter(asked).filter(|each| addresses.insert((None, *each)));
-            return Some(records(name, kind, unique.take(self.records_max).map(address_data)));
+            return Some(records_of_type(name, kind, unique.take(self.records_max).map(address_data)));
         }
         let (mut found, mut ports) = (Records::default(), BTreeSet::new());
         for Target { endpoint, address, port } in targets {
@@ -147,7 +151,7 @@ impl Zone<'_> {
             let label = endpoint.map(Endpoint::label);
             let host = || {
                 let prefix = label.as_ref().map(|label| format!("{label}.")).unwrap_or_default();
-                self.name(&format!("{prefix}{service}.{namespace}.svc"))
+                self.qualified_name(&format!("{prefix}{service}.{namespace}.svc"))
             };
             if addresses.len() < self.records_max && addresses.insert((label.clone(), address)) {
                 found.additional.extend(host().map(|host| Record::from_rdata(host, TTL, address_data(address))));
@@ -221,13 +225,13 @@ impl Zone<'_> {
 }
 
 /// The CNAME record of an ExternalName Service. None if its target is an IP address.
-fn alias(name: &Name, kind: RecordType, target: &str) -> Option<Records> {
+fn alias_records(name: &Name, kind: RecordType, target: &str) -> Option<Records> {
     if target.parse::<IpAddr>().is_ok() {
         return None;
     }
     let target = Name::from_ascii(format!("{}.", target.trim_end_matches('.'))).ok();
     let data = target.filter(|_| matches!(kind, RecordType::A | RecordType::AAAA | RecordType::CNAME));
-    Some(records(name, RecordType::CNAME, data.map(|target| RData::CNAME(CNAME(target)))))
+    Some(records_of_type(name, RecordType::CNAME, data.map(|target| RData::CNAME(CNAME(target)))))
 }
 
 /// The target of the last record, if that is an alias and the query asked for something else.
@@ -239,7 +243,7 @@ pub(crate) fn unresolved_alias(answers: &[Record], kind: RecordType) -> Option<&
 }
 
 /// Builds answers from the items of `data` that have the requested type.
-fn records(name: &Name, kind: RecordType, data: impl IntoIterator<Item = RData>) -> Records {
+fn records_of_type(name: &Name, kind: RecordType, data: impl IntoIterator<Item = RData>) -> Records {
     let requested = data.into_iter().filter(|each| kind == RecordType::ANY || each.record_type() == kind);
     Records {
         answers: requested.map(|each| Record::from_rdata(name.clone(), TTL, each)).collect(),
@@ -308,7 +312,7 @@ mod tests {
             zone.resolve(&name("db.a.svc.local."), RecordType::A),
             zone.resolve(&name("db.a.svc.local."), RecordType::SRV),
             zone.resolve(&name("_p100._tcp.db.a.svc.local."), RecordType::SRV),
-            zone.reverse(&name("1.0.0.0.in-addr.arpa."), RecordType::PTR),
+            zone.reverse_lookup(&name("1.0.0.0.in-addr.arpa."), RecordType::PTR),
         ];
         let counts = found.map(Option::unwrap).map(|each| (each.answers.len(), each.additional.len()));
         assert_eq!(counts, [(10, 0), (10, 1), (10, 10), (10, 0)]);

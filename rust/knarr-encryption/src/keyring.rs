@@ -41,7 +41,7 @@ impl<'a> Keyring<'a> {
     }
 
     /// The current key, if one of `keys` decrypts a copy.
-    pub(crate) fn receive(&self, keys: &Keys) -> Option<Key> {
+    pub(crate) fn decrypt_current_key(&self, keys: &Keys) -> Option<Key> {
         let mut copies = self.handover.chunks(KEY_BYTES + OVERHEAD_BYTES);
         copies.find_map(|copy| keys.decrypt(KEYRING, copy).ok()?.try_into().ok())
     }

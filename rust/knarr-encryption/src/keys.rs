@@ -26,7 +26,7 @@ const TAG_BYTES: usize = 16;
 /// The bytes that encryption adds to a value.
 pub(crate) const OVERHEAD_BYTES: usize = HEADER_BYTES + NONCE_LEN + TAG_BYTES;
 
-fn derive(purpose: &str, secret: &[u8]) -> Key {
+fn derive_key(purpose: &str, secret: &[u8]) -> Key {
     let mut key = Key::default();
     key.copy_from_slice(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, purpose.as_bytes()), secret).as_ref());
     key
@@ -35,13 +35,13 @@ fn derive(purpose: &str, secret: &[u8]) -> Key {
 /// The fingerprint of a key. It reveals nothing about the key.
 #[must_use]
 pub fn key_id(key: &Key) -> String {
-    derive("knarr encryption key id", key)[..ID_BYTES / 2].iter().map(|byte| format!("{byte:02x}")).collect()
+    derive_key("knarr encryption key id", key)[..ID_BYTES / 2].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Derives a handover key from a secret that all masters have, such as the CA's private key.
 #[must_use]
-pub fn shared_key(secret: &[u8]) -> Key {
-    derive("knarr encryption handover", secret)
+pub fn derive_handover_key(secret: &[u8]) -> Key {
+    derive_key("knarr encryption handover", secret)
 }
 
 /// The id of the key that a stored value is encrypted with; None if it is not encrypted.

@@ -9,5 +9,5 @@ mod keys;
 mod store;
 
 pub use keyring::{KEYRING, Keyring};
-pub use keys::{KEY_BYTES, Key, key_id, shared_key};
+pub use keys::{KEY_BYTES, Key, derive_handover_key, key_id};
 pub use store::{EncryptedStore, SECRETS};

@@ -39,13 +39,15 @@ fn is_secret(space: KeySpace, key: &[u8]) -> bool {
     space == SPACE && key.starts_with(SECRETS)
 }
 
-fn has_secrets(space: KeySpace, from: &[u8], to: &[u8]) -> bool {
+fn range_includes_secrets(space: KeySpace, from: &[u8], to: &[u8]) -> bool {
     space == SPACE && from < SECRETS_END && (to.is_empty() || to > SECRETS)
 }
 
-fn concerns_secrets(txn: &Txn) -> bool {
+fn accesses_secrets(txn: &Txn) -> bool {
     txn.then.iter().chain(&txn.otherwise).any(|op| match op {
-        Op::Delete { from, to: Some(to) } | Op::Range { from, to: Some(to), .. } => has_secrets(txn.space, from, to),
+        Op::Delete { from, to: Some(to) } | Op::Range { from, to: Some(to), .. } => {
+            range_includes_secrets(txn.space, from, to)
+        }
         Op::Put { key, .. } | Op::Add { key, .. } | Op::Delete { from: key, .. } | Op::Range { from: key, .. } => {
             is_secret(txn.space, key)
         }
@@ -58,19 +60,19 @@ fn to_store_error(path: &[u8], error: &Error) -> StoreError {
 
 impl Cipher {
     /// Looks up a key, first among the known ones and then in the keyring's handover.
-    fn key(&self, id: &str) -> Option<Key> {
+    fn find_key(&self, id: &str) -> Option<Key> {
         if let Some(key) = self.keys.read().get(id) {
             return Some(key);
         }
         let keyring = self.inner.upgrade()?.get(SPACE, KEYRING, None).ok()??;
         let mut keys = self.keys.write();
-        let received = Keyring::parse(&keyring.value).receive(&keys)?;
+        let received = Keyring::parse(&keyring.value).decrypt_current_key(&keys)?;
         keys.add(received);
         keys.get(id)
     }
 
     fn encrypt(&self, id: &str, path: &[u8], plain: &[u8]) -> Result<Bytes, StoreError> {
-        self.key(id);
+        self.find_key(id);
         self.keys.read().encrypt(id, path, plain).map(Bytes::from).map_err(|error| to_store_error(path, &error))
     }
 
@@ -79,7 +81,7 @@ impl Cipher {
         let Some(id) = key_id_of_value(&record.value).filter(|_| path.starts_with(SECRETS)) else {
             return Ok(record.clone());
         };
-        self.key(id);
+        self.find_key(id);
         let value = self.keys.read().decrypt(path, &record.value).map_err(|error| to_store_error(path, &error))?;
         Ok(Arc::new(Record { value: value.into(), ..Record::clone(record) }))
     }
@@ -153,7 +155,7 @@ impl EncryptedStore {
     /// A key that was added or is being handed over.
     #[must_use]
     pub fn key(&self, id: &str) -> Option<Key> {
-        self.cipher.key(id)
+        self.cipher.find_key(id)
     }
 
     /// The value of [`KEYRING`] that makes a key the current one, and hands it to those who have one of `others`.
@@ -202,7 +204,10 @@ impl EncryptedStore {
     /// Starts a transaction with its Secrets encrypted, on the condition that the keyring is still the one seen here.
     /// So a master that lags behind cannot store a Secret with a retired key, or with none. Returns the revision of
     /// that keyring too.
-    fn attempt(&self, txn: &Txn) -> Result<(BoxFuture<Result<TxnOutcome, StoreError>>, Revision), StoreError> {
+    fn start_encrypted_txn(
+        &self,
+        txn: &Txn,
+    ) -> Result<(BoxFuture<Result<TxnOutcome, StoreError>>, Revision), StoreError> {
         let keyring = self.inner.get(SPACE, KEYRING, None)?;
         let revision = keyring.as_ref().map_or(Revision(0), |record| record.mod_revision);
         let mut txn = txn.clone();
@@ -222,7 +227,7 @@ impl EncryptedStore {
     }
 
     fn transact(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        let (store, mut attempt) = (self.clone(), self.attempt(&txn));
+        let (store, mut attempt) = (self.clone(), self.start_encrypted_txn(&txn));
         Box::pin(async move {
             loop {
                 let (running, keyring) = attempt?;
@@ -232,7 +237,7 @@ impl EncryptedStore {
                     store.cipher.decrypt_results(ops, &mut outcome.results)?;
                     return Ok(outcome);
                 }
-                attempt = store.attempt(&txn);
+                attempt = store.start_encrypted_txn(&txn);
             }
         })
     }
@@ -259,7 +264,7 @@ impl Store for EncryptedStore {
         limit: usize,
     ) -> Result<(Page, Revision), StoreError> {
         let (mut page, revision) = self.inner.range(space, from, to, at, limit)?;
-        if has_secrets(space, from, to) {
+        if range_includes_secrets(space, from, to) {
             self.cipher.decrypt_all(&mut page.records)?;
         }
         Ok((page, revision))
@@ -273,7 +278,7 @@ impl Store for EncryptedStore {
         mut at: Option<Revision>,
         visit: &mut Visit<'_>,
     ) -> Result<Revision, StoreError> {
-        if !has_secrets(space, from, to) {
+        if !range_includes_secrets(space, from, to) {
             return self.inner.visit(space, from, to, at, visit);
         }
         let mut from = from.to_vec();
@@ -294,11 +299,11 @@ impl Store for EncryptedStore {
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if concerns_secrets(&txn) { self.transact(txn) } else { self.inner.txn(txn) }
+        if accesses_secrets(&txn) { self.transact(txn) } else { self.inner.txn(txn) }
     }
 
     fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if concerns_secrets(&txn) { self.transact(txn) } else { self.inner.txn_deferrable(txn) }
+        if accesses_secrets(&txn) { self.transact(txn) } else { self.inner.txn_deferrable(txn) }
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {

@@ -31,7 +31,7 @@ pub struct FailoverClient {
 
 /// Why a call failed.
 #[derive(Debug)]
-pub enum Failure {
+pub enum CallError {
     /// No member accepted the call, so it had no effect.
     Unanswered,
     /// The call may have been executed.
@@ -40,12 +40,12 @@ pub enum Failure {
     Refused(Status),
 }
 
-impl From<Failure> for StoreError {
-    fn from(failure: Failure) -> Self {
+impl From<CallError> for StoreError {
+    fn from(failure: CallError) -> Self {
         match failure {
-            Failure::Unanswered => Self::NoLeader,
-            Failure::Unknown => Self::OutcomeUnknown,
-            Failure::Refused(status) => to_store_error(&status),
+            CallError::Unanswered => Self::NoLeader,
+            CallError::Unknown => Self::OutcomeUnknown,
+            CallError::Refused(status) => to_store_error(&status),
         }
     }
 }
@@ -71,7 +71,7 @@ pub fn to_store_error(status: &Status) -> StoreError {
 }
 
 /// Whether the user lacks a role. The maintenance calls of some releases report that without its code.
-pub fn is_denied(status: &Status) -> bool {
+pub fn is_permission_denied(status: &Status) -> bool {
     status.code() == Code::PermissionDenied || status.message().ends_with(": permission denied")
 }
 
@@ -135,7 +135,7 @@ impl FailoverClient {
     }
 
     /// The index and channel of the member in use.
-    pub fn current(&self) -> (usize, Channel) {
+    pub fn current_member(&self) -> (usize, Channel) {
         let at = self.at.load(Ordering::Relaxed) % self.members.len();
         (at, self.members[at].1.clone())
     }
@@ -152,31 +152,31 @@ impl FailoverClient {
         &self,
         limit: Duration,
         call: impl Fn(Channel) -> F,
-    ) -> Result<T, Failure> {
-        self.read_within(limit, READ_TIMEOUT.min(limit), call).await
+    ) -> Result<T, CallError> {
+        self.read_with_attempt_timeout(limit, READ_TIMEOUT.min(limit), call).await
     }
 
     /// Like `read`, and waits up to `attempt` for each member.
-    pub async fn read_within<T, F: Future<Output = Result<T, Status>>>(
+    pub async fn read_with_attempt_timeout<T, F: Future<Output = Result<T, Status>>>(
         &self,
         limit: Duration,
         attempt: Duration,
         call: impl Fn(Channel) -> F,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CallError> {
         let end = Instant::now() + limit;
         let mut tried = 0;
         loop {
-            let (at, channel) = self.current();
+            let (at, channel) = self.current_member();
             match timeout(attempt, call(channel)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) if matches!(classify(&status), FailureKind::Refused) => {
-                    return Err(Failure::Refused(status));
+                    return Err(CallError::Refused(status));
                 }
                 Ok(Err(_)) | Err(_) => self.fail_over(at),
             }
             tried += 1;
             if Instant::now() >= end {
-                return Err(Failure::Unanswered);
+                return Err(CallError::Unanswered);
             }
             if tried % self.members.len() == 0 {
                 sleep(RETRY_PAUSE).await;
@@ -188,30 +188,30 @@ impl FailoverClient {
     pub async fn write<T, F: Future<Output = Result<T, Status>>>(
         &self,
         call: impl Fn(Channel) -> F,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CallError> {
         for _ in 0..self.members.len() {
-            let (at, channel) = self.current();
+            let (at, channel) = self.current_member();
             let status = match timeout(WRITE_TIMEOUT, call(channel)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) => status,
                 Err(_) => {
                     self.fail_over(at);
-                    return Err(Failure::Unknown);
+                    return Err(CallError::Unknown);
                 }
             };
             match classify(&status) {
-                FailureKind::Refused => return Err(Failure::Refused(status)),
+                FailureKind::Refused => return Err(CallError::Refused(status)),
                 FailureKind::Unknown => {
                     self.fail_over(at);
-                    return Err(Failure::Unknown);
+                    return Err(CallError::Unknown);
                 }
                 FailureKind::Retryable => self.fail_over(at),
             }
         }
-        Err(Failure::Unanswered)
+        Err(CallError::Unanswered)
     }
 
-    pub async fn range(&self, limit: Duration, request: RangeRequest) -> Result<RangeResponse, Failure> {
+    pub async fn range(&self, limit: Duration, request: RangeRequest) -> Result<RangeResponse, CallError> {
         let call = |channel: Channel| {
             let request = require_leader(request.clone());
             async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
@@ -219,7 +219,7 @@ impl FailoverClient {
         self.read(limit, call).await
     }
 
-    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Failure> {
+    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, CallError> {
         let call = |channel: Channel| {
             let request = require_leader(request.clone());
             async move { Ok(Client::new(channel).txn(request).await?.into_inner()) }
@@ -227,12 +227,14 @@ impl FailoverClient {
         self.write(call).await
     }
 
-    pub async fn compact(&self, limit: Duration, revision: Revision) -> Result<(), Failure> {
+    pub async fn compact(&self, limit: Duration, revision: Revision) -> Result<(), CallError> {
         let request = CompactionRequest { revision: revision.0.cast_signed() };
         let call = |channel: Channel| async move { Client::new(channel).compact(request).await.map(|_| ()) };
         match self.read(limit, call).await {
             // Another client has already compacted this revision.
-            Err(Failure::Refused(status)) if matches!(to_store_error(&status), StoreError::Compacted { .. }) => Ok(()),
+            Err(CallError::Refused(status)) if matches!(to_store_error(&status), StoreError::Compacted { .. }) => {
+                Ok(())
+            }
             done => done,
         }
     }

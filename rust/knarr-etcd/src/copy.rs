@@ -13,12 +13,12 @@ use tokio::task::JoinSet;
 
 use crate::api::request_op::Request;
 use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::client::{FailoverClient, Failure, revision_of, to_record};
+use crate::client::{CallError, FailoverClient, revision_of, to_record};
 use crate::connect::Options;
 use crate::error::ConnectError;
 use crate::layout::{KeyKind, Layout};
 use crate::pages::Pager;
-use crate::preflight::{encode_marker, inspect, to_connect_error};
+use crate::preflight::{check_prefix, encode_marker, to_connect_error};
 use crate::store::Worker;
 use crate::txn::OPS_MAX;
 
@@ -61,8 +61,8 @@ pub enum CopyError {
     Differs { key: String },
 }
 
-impl From<Failure> for CopyError {
-    fn from(failure: Failure) -> Self {
+impl From<CallError> for CopyError {
+    fn from(failure: CallError) -> Self {
         Self::Store(failure.into())
     }
 }
@@ -84,7 +84,7 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
     }
     // Merge the spaces by revision. Records of both may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
-    Worker::start()?.handle.block_on(write(records, newest, options))
+    Worker::start()?.handle.block_on(write_records(records, newest, options))
 }
 
 fn put(key: &Bytes, value: &Bytes) -> RequestOp {
@@ -93,14 +93,14 @@ fn put(key: &Bytes, value: &Bytes) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-struct Target {
+struct CopyTarget {
     calls: std::sync::Arc<FailoverClient>,
     /// The key that fills gaps.
     filler: Bytes,
     at: Revision,
 }
 
-impl Target {
+impl CopyTarget {
     /// Writes in one transaction, which creates the next revision.
     async fn put(&mut self, success: Vec<RequestOp>) -> Result<(), CopyError> {
         let answer = self.calls.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
@@ -111,7 +111,7 @@ impl Target {
     }
 
     /// Writes the filler key until etcd reaches revision `end`.
-    async fn fill(&mut self, end: Revision) -> Result<(), CopyError> {
+    async fn advance_to_revision(&mut self, end: Revision) -> Result<(), CopyError> {
         while self.at < end {
             let mut running = JoinSet::new();
             for _ in 0..FILL_CONCURRENCY.min(end.0 - self.at.0) {
@@ -152,29 +152,29 @@ pub fn first_difference(one: &dyn Store, other: &dyn Store) -> Result<Option<Str
     Ok(None)
 }
 
-async fn write(records: Records, newest: Revision, options: &Options) -> Result<CopyReport, CopyError> {
+async fn write_records(records: Records, newest: Revision, options: &Options) -> Result<CopyReport, CopyError> {
     let (calls, layout) = (std::sync::Arc::new(FailoverClient::new(options.channels()?)), Layout::new(&options.prefix));
-    if inspect(&calls, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
+    if check_prefix(&calls, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
         return Err(CopyError::Taken { prefix: options.prefix.clone() });
     }
-    let current = RangeRequest { key: layout.cluster(), count_only: true, ..RangeRequest::default() };
+    let current = RangeRequest { key: layout.cluster_key(), count_only: true, ..RangeRequest::default() };
     let answer = calls.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| to_connect_error(&calls, failure))?;
     let at = revision_of(answer.header.as_ref());
-    let mut target = Target { calls: calls.clone(), filler: layout.filler_key(), at };
+    let mut target = CopyTarget { calls: calls.clone(), filler: layout.filler_key(), at };
     let first = records.first().map_or(newest, |(_, record)| record.mod_revision);
     let reachable = newest.0.saturating_sub(at.0) <= GAP_MAX;
     let (kept, newest) = (reachable && at < first, if reachable { newest } else { at });
     // This marker keeps every cluster from using the prefix until the copy is complete.
-    let unfinished = (layout.cluster(), encode_marker("an unfinished copy", 0));
+    let unfinished = (layout.cluster_key(), encode_marker("an unfinished copy", 0));
     let mut begin = Some(put(&unfinished.0, &unfinished.1));
     if kept {
         for group in records.chunk_by(|(_, one), (_, next)| one.mod_revision == next.mod_revision) {
-            target.fill(Revision(group[0].1.mod_revision.0 - 1)).await?;
+            target.advance_to_revision(Revision(group[0].1.mod_revision.0 - 1)).await?;
             let puts = group.iter().map(|(key, record)| put(key, &record.value));
             target.put(begin.take().into_iter().chain(puts).collect()).await?;
         }
     } else {
-        target.fill(newest).await?;
+        target.advance_to_revision(newest).await?;
         let mut batch: Vec<RequestOp> = begin.take().into_iter().collect();
         let mut bytes = 0;
         for (key, record) in &records {
@@ -192,10 +192,10 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
             Err(error) => return Err(error),
         }
     }
-    target.fill(newest).await?;
-    verify(&calls, &layout, &records, kept).await?;
+    target.advance_to_revision(newest).await?;
+    verify_copy(&calls, &layout, &records, kept).await?;
     let finish = TxnRequest {
-        success: vec![put(&layout.cluster(), &encode_marker(&options.cluster, options.level))],
+        success: vec![put(&layout.cluster_key(), &encode_marker(&options.cluster, options.level))],
         ..TxnRequest::default()
     };
     let revision = revision_of(calls.txn(finish).await?.header.as_ref());
@@ -205,11 +205,11 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
 }
 
 /// Reads the copy back and compares it with the source.
-async fn verify(calls: &FailoverClient, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
+async fn verify_copy(calls: &FailoverClient, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
     let mut expected: Vec<_> = records.iter().collect();
     expected.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut expected = expected.into_iter();
-    let (mut key, range_end) = layout.all();
+    let (mut key, range_end) = layout.full_range();
     let mut pages = Pager::new();
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), ..RangeRequest::default() };

@@ -25,7 +25,7 @@ use crate::api::request_op::Request;
 use crate::api::{
     Client, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use crate::client::{Failure, revision_of};
+use crate::client::{CallError, revision_of};
 use crate::group::Group;
 use crate::preflight::encode_marker;
 use crate::shared::Shared;
@@ -36,25 +36,25 @@ const TTL: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs());
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn put(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
+fn put_op(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, lease })) }
 }
 
 impl Shared {
     /// Registers this master. If it was killed and is starting again, its previous lease is ended first, so that it can
     /// lead at once.
-    pub async fn register(&self) -> Result<(), Failure> {
-        let key = self.layout.master(&self.options.name);
+    pub async fn register(&self) -> Result<(), CallError> {
+        let key = self.layout.master_key(&self.options.name);
         let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
         let before = self.client.range(RESPONSE_TIMEOUT, request).await?.kvs.into_iter().next();
         if let Some(before) = before.filter(|before| before.lease != 0) {
-            self.revoke(before.lease).await;
+            self.revoke_master_lease(before.lease).await;
         }
         let request = LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
         let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
         let lease = self.client.write(call).await?.into_inner().id;
         let value = encode_marker(&self.options.address, self.options.level);
-        let request = TxnRequest { success: vec![put(key, value, lease)], ..TxnRequest::default() };
+        let request = TxnRequest { success: vec![put_op(key, value, lease)], ..TxnRequest::default() };
         self.client.txn(request).await?;
         self.update_group(|group| {
             group.lease = lease;
@@ -69,7 +69,7 @@ impl Shared {
         self.publish_status();
     }
 
-    async fn revoke(&self, id: i64) {
+    async fn revoke_master_lease(&self, id: i64) {
         let request = LeaseRevokeRequest { id };
         let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
         let _ = self.client.write(call).await; // otherwise it ends by itself
@@ -84,7 +84,7 @@ impl Shared {
         };
         self.publish_status();
         if lease != 0 {
-            self.revoke(lease).await;
+            self.revoke_master_lease(lease).await;
         }
     }
 
@@ -106,7 +106,7 @@ impl Shared {
                     renewed = asked;
                 }
             } else {
-                match self.renew(lease).await {
+                match self.renew_master_lease(lease).await {
                     Ok(()) => renewed = asked,
                     Err(StoreError::LeaseNotFound { .. }) => {
                         tracing::warn!("this master's lease in etcd has expired");
@@ -134,7 +134,7 @@ impl Shared {
         if lease == 0 {
             return;
         }
-        let key = self.layout.leader();
+        let key = self.layout.leader_key();
         let absent = Compare {
             target: CompareTarget::Create.into(),
             key: key.clone(),
@@ -142,7 +142,8 @@ impl Shared {
             ..Compare::default()
         };
         let name = Bytes::copy_from_slice(self.options.name.as_bytes());
-        let request = TxnRequest { compare: vec![absent], success: vec![put(key, name, lease)], failure: Vec::new() };
+        let request =
+            TxnRequest { compare: vec![absent], success: vec![put_op(key, name, lease)], failure: Vec::new() };
         tracing::debug!("election started");
         // The watch reports who has won.
         if let Ok(answer) = self.client.txn(request).await {

@@ -17,7 +17,7 @@ use crate::api::{
     Client, Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     WatchResponse,
 };
-use crate::client::{FailoverClient, Failure, require_leader, revision_of, to_record};
+use crate::client::{CallError, FailoverClient, require_leader, revision_of, to_record};
 use crate::layout::KeyKind;
 use crate::pages::Pager;
 use crate::read_lease::RevisionQueue;
@@ -63,7 +63,7 @@ async fn watch(
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let _ = requests.send(create).await; // the receiver is below
-    let mut client = Client::new(calls.current().1);
+    let mut client = Client::new(calls.current_member().1);
     let stream = client.watch(require_leader(ReceiverStream::new(outgoing))).await?.into_inner();
     Ok((requests, stream))
 }
@@ -72,7 +72,8 @@ impl Shared {
     /// The revision up to which etcd's history is compacted, or 0. etcd reports it only when it cancels a watch.
     async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
         // The marker of the cluster exists, so there is at least one event if nothing is compacted.
-        let (_requests, mut stream) = watch(&self.client, (self.layout.cluster(), Bytes::new()), Revision(1)).await?;
+        let (_requests, mut stream) =
+            watch(&self.client, (self.layout.cluster_key(), Bytes::new()), Revision(1)).await?;
         while let Some(message) = stream.message().await? {
             if message.canceled {
                 return Ok(Revision(message.compact_revision.cast_unsigned()));
@@ -85,15 +86,15 @@ impl Shared {
     }
 
     /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
-    pub async fn load(&self) -> Result<Revision, Failure> {
-        let marker = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
+    pub async fn load(&self) -> Result<Revision, CallError> {
+        let marker = RangeRequest { key: self.layout.cluster_key(), count_only: true, ..RangeRequest::default() };
         let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
         self.set_etcd_id(answer.header.as_ref().map_or(0, |header| header.cluster_id));
         let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
-        let oldest = compacted.map_err(|_| Failure::Unanswered)?.map_err(Failure::Refused)?;
+        let oldest = compacted.map_err(|_| CallError::Unanswered)?.map_err(CallError::Refused)?;
         let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
-        let (mut from, end) = self.layout.all();
+        let (mut from, end) = self.layout.full_range();
         let revision = at.0.cast_signed();
         let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };
         let mut pages = Pager::new();
@@ -112,14 +113,14 @@ impl Shared {
     }
 
     /// Waits until the watch has delivered `revision`, for as long as it makes progress.
-    pub async fn catch_up(&self, revision: Revision) -> Result<(), Failure> {
+    pub async fn catch_up(&self, revision: Revision) -> Result<(), CallError> {
         let (mut applied, mut since) = (self.progress.applied(), Instant::now());
         while applied < revision && self.is_open() {
             sleep(PROGRESS_REQUEST_DELAY).await;
             if self.progress.applied() > applied {
                 (applied, since) = (self.progress.applied(), Instant::now());
             } else if since.elapsed() > STALL_TIMEOUT_MAX {
-                return Err(Failure::Unanswered);
+                return Err(CallError::Unanswered);
             }
         }
         Ok(())
@@ -142,21 +143,21 @@ impl Shared {
     pub async fn run_feed(self: Arc<Self>) {
         let mut stuck = STALL_TIMEOUT;
         while self.is_open() {
-            if let WatchEnd::Lost(why) = self.follow(&mut stuck).await {
-                self.fail(&why);
+            if let WatchEnd::Lost(why) = self.follow_watch(&mut stuck).await {
+                self.close_with_error(&why);
                 return;
             }
             sleep(REOPEN_PAUSE).await;
         }
     }
 
-    async fn follow(&self, stuck: &mut Duration) -> WatchEnd {
-        if let Err(why) = self.check_history().await {
+    async fn follow_watch(&self, stuck: &mut Duration) -> WatchEnd {
+        if let Err(why) = self.check_not_rolled_back().await {
             return WatchEnd::Lost(why);
         }
-        let member = self.client.current().0;
+        let member = self.client.current_member().0;
         let opened =
-            timeout(STALL_TIMEOUT, watch(&self.client, self.layout.all(), self.progress.applied().next())).await;
+            timeout(STALL_TIMEOUT, watch(&self.client, self.layout.full_range(), self.progress.applied().next())).await;
         let Ok(Ok((requests, mut stream))) = opened else {
             self.client.fail_over(member);
             return WatchEnd::Resumable;
@@ -165,7 +166,7 @@ impl Shared {
         let mut behind: Option<(Instant, Instant)> = None;
         let mut gate = RevisionQueue::default();
         loop {
-            if self.progress.is_behind(gate.newest()) {
+            if self.progress.is_behind(gate.newest_revision()) {
                 let now = Instant::now();
                 behind = behind.or(Some((now, now + PROGRESS_REQUEST_DELAY)));
             } else {
@@ -179,7 +180,7 @@ impl Shared {
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
                     // If other calls have failed over, this member does not respond.
-                    if since.elapsed() > *stuck || self.client.current().0 != member {
+                    if since.elapsed() > *stuck || self.client.current_member().0 != member {
                         *stuck = (*stuck * 2).min(STALL_TIMEOUT_MAX);
                         self.client.fail_over(member);
                         return WatchEnd::Resumable;
@@ -200,7 +201,7 @@ impl Shared {
                 }
                 Ok(Some(message)) => {
                     self.queue_revisions(message, &mut gate);
-                    while let Some((revision, events)) = gate.take(self.has_foreign_read_lease()) {
+                    while let Some((revision, events)) = gate.pop_ready(self.has_foreign_read_lease()) {
                         self.apply(revision, events);
                     }
                 }
@@ -213,9 +214,9 @@ impl Shared {
     }
 
     /// Checks that etcd still has the history that was applied here. A restore from a backup can lose it.
-    async fn check_history(&self) -> Result<(), String> {
+    async fn check_not_rolled_back(&self) -> Result<(), String> {
         let (last, applied) = (self.last_change(), self.progress.applied());
-        let key = last.as_ref().map_or_else(|| self.layout.cluster(), |(key, _)| key.clone());
+        let key = last.as_ref().map_or_else(|| self.layout.cluster_key(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         // If nobody responds, there is nothing to compare yet.
         let Ok(answer) = self.client.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
@@ -248,7 +249,7 @@ impl Shared {
             return;
         }
         let of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        let sole = self.layout.sole_key();
+        let sole = self.layout.read_lease_key();
         let deletes = |event: &Event| {
             event.r#type() == EventType::Delete && event.kv.as_ref().is_some_and(|kv| kv.key[..] == sole[..])
         };

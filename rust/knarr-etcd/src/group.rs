@@ -53,15 +53,15 @@ pub enum ReadLeaseStep {
 }
 
 /// Hashes a master's name to its id, so that the id survives a restart.
-fn id_of(name: &str) -> MemberId {
+fn member_id_of(name: &str) -> MemberId {
     MemberId(name.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte))) >> 16)
 }
 
 impl Group {
-    pub fn list(&self) -> Vec<Master> {
+    pub fn list_masters(&self) -> Vec<Master> {
         let leads = |name: &String| self.leader.as_ref().is_some_and(|(leader, _)| leader == name);
         let master = |(name, (address, _)): (&String, &(String, u32))| Master {
-            id: id_of(name),
+            id: member_id_of(name),
             name: name.clone(),
             address: address.clone(),
             leads: leads(name),
@@ -72,9 +72,9 @@ impl Group {
     pub fn standing(&self, name: &str) -> Standing {
         let leader = self.leader.as_ref();
         Standing {
-            member: id_of(name),
+            member: member_id_of(name),
             term: leader.map_or(Term(0), |(_, term)| *term),
-            leader: leader.map(|(leader, _)| id_of(leader)),
+            leader: leader.map(|(leader, _)| member_id_of(leader)),
             // The leader key arrives through the watch, so all earlier revisions are applied.
             leads: self.serves && self.lease != 0 && leader.is_some_and(|(leader, _)| leader == name),
             serves: self.serves,
@@ -88,7 +88,7 @@ impl Group {
     }
 
     /// Until when this master, whose name is `name`, may read from memory.
-    pub fn reads_until(&self, name: &str) -> Instant {
+    pub fn read_lease_deadline(&self, name: &str) -> Instant {
         let owns = |(lease, created)| lease == self.lease && created != self.read_lease.released;
         if self.read_lease.owner.is_some_and(owns) && self.is_alone(name) { self.read_lease.until } else { Instant(0) }
     }

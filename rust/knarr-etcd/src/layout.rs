@@ -68,13 +68,13 @@ impl Layout {
     }
 
     /// The key range of everything under the prefix.
-    pub fn all(&self) -> (Bytes, Bytes) {
+    pub fn full_range(&self) -> (Bytes, Bytes) {
         let from = self.join("/", b"");
         let to = prefix_end(&from);
         (from, to)
     }
 
-    pub fn cluster(&self) -> Bytes {
+    pub fn cluster_key(&self) -> Bytes {
         self.join("/cluster", b"")
     }
 
@@ -83,15 +83,15 @@ impl Layout {
         self.join("/copy", b"")
     }
 
-    pub fn leader(&self) -> Bytes {
+    pub fn leader_key(&self) -> Bytes {
         self.join("/leader", b"")
     }
 
-    pub fn sole_key(&self) -> Bytes {
+    pub fn read_lease_key(&self) -> Bytes {
         self.join("/sole", b"")
     }
 
-    pub fn master(&self, name: &str) -> Bytes {
+    pub fn master_key(&self, name: &str) -> Bytes {
         self.join("/masters/", name.as_bytes())
     }
 
@@ -154,10 +154,10 @@ mod tests {
             let key = Bytes::from_static(b"core/pods/default/a");
             assert_eq!(layout.classify(&layout.key(space, &key)), KeyKind::Record(space, key));
         }
-        assert_eq!(layout.classify(&layout.leader()), KeyKind::Leader);
-        assert_eq!(layout.classify(&layout.sole_key()), KeyKind::Sole);
-        assert_eq!(layout.classify(&layout.cluster()), KeyKind::Cluster);
-        assert_eq!(layout.classify(&layout.master("a")), KeyKind::Master("a".into()));
+        assert_eq!(layout.classify(&layout.leader_key()), KeyKind::Leader);
+        assert_eq!(layout.classify(&layout.read_lease_key()), KeyKind::Sole);
+        assert_eq!(layout.classify(&layout.cluster_key()), KeyKind::Cluster);
+        assert_eq!(layout.classify(&layout.master_key("a")), KeyKind::Master("a".into()));
         assert_eq!(layout.classify(b"/registry/pods/default/a"), KeyKind::Other);
     }
 

@@ -11,7 +11,7 @@ use crate::api::{
     Client, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 };
-use crate::client::{Failure, revision_of};
+use crate::client::{CallError, revision_of};
 use crate::layout::KeyKind;
 use crate::shared::Shared;
 
@@ -19,7 +19,7 @@ use crate::shared::Shared;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Converts a failure and adds the lease's id, which etcd's errors lack.
-fn lease_error(lease: u64, failure: Failure) -> StoreError {
+fn lease_error(lease: u64, failure: CallError) -> StoreError {
     match failure.into() {
         StoreError::LeaseNotFound { .. } => StoreError::LeaseNotFound { lease },
         StoreError::LeaseExists { .. } => StoreError::LeaseExists { lease },

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RequestOp, TxnRequest};
-use crate::client::Failure;
+use crate::client::CallError;
 use crate::preflight::encode_marker;
 use crate::shared::Shared;
 
@@ -28,7 +28,7 @@ impl Shared {
         let mut samples: VecDeque<(Instant, Revision)> = VecDeque::new();
         let mut compacted = Instant::now();
         let mut maintained = Instant::now();
-        let mut logged_member = Some(self.client.current().0);
+        let mut logged_member = Some(self.client.current_member().0);
         while self.is_open() {
             let settled = self.progress.applied();
             sleep(CHECK_INTERVAL).await;
@@ -55,11 +55,11 @@ impl Shared {
             if !self.standing.borrow().leads {
                 continue;
             }
-            self.agree_on_level().await;
+            self.raise_feature_level().await;
             // Like kube-apiserver, the leader keeps etcd's database small, whoever else uses it.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
-                if let Err(Failure::Refused(status)) = self.client.compact(COMPACT_TIMEOUT, revision).await {
+                if let Err(CallError::Refused(status)) = self.client.compact(COMPACT_TIMEOUT, revision).await {
                     let hint = "give knarr's user the role root, or start etcd with --auto-compaction-retention";
                     warn!(error = status.message(), hint, "etcd rejected a compaction, so its database keeps growing");
                 }
@@ -70,7 +70,7 @@ impl Shared {
 
     /// Logs the start and end of an outage, and a failover. `logged` is the member in use, or None during an outage.
     fn log_connection(&self, logged: &mut Option<usize>, serves: bool) {
-        let member = self.client.current().0;
+        let member = self.client.current_member().0;
         let address = &self.client.members()[member].0;
         match std::mem::replace(logged, serves.then_some(member)) {
             Some(_) if !serves && self.is_open() => warn!(address, "cannot read from etcd"),
@@ -89,7 +89,7 @@ impl Shared {
     fn shrink_history(&self, settled: Revision) {
         let bytes_max = self.history_bytes_max.load(Ordering::Relaxed);
         for space in KeySpace::ALL {
-            while let Some(revision) = self.machine.early_compaction(space, bytes_max) {
+            while let Some(revision) = self.machine.early_compaction_revision(space, bytes_max) {
                 self.machine.compact(space, revision.min(settled));
                 self.machine.maintain(|_| Revision(0));
                 if revision >= settled {
@@ -121,7 +121,7 @@ impl Shared {
     }
 
     /// Raises the feature level once every running master supports a higher one.
-    async fn agree_on_level(&self) {
+    async fn raise_feature_level(&self) {
         let (level, supported, term) = {
             let group = self.group.lock();
             let supported = group.masters.values().map(|(_, level)| *level).min().unwrap_or(0);
@@ -132,12 +132,12 @@ impl Shared {
         }
         let leads = Compare {
             target: CompareTarget::Create.into(),
-            key: self.layout.leader(),
+            key: self.layout.leader_key(),
             target_union: Some(TargetUnion::CreateRevision(term.cast_signed())),
             ..Compare::default()
         };
         let value = encode_marker(&self.options.cluster, supported);
-        let put = PutRequest { key: self.layout.cluster(), value, lease: 0 };
+        let put = PutRequest { key: self.layout.cluster_key(), value, lease: 0 };
         let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
         let _ = self.client.txn(TxnRequest { compare: vec![leads], success, failure: Vec::new() }).await;
     }

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use crate::api::{Client, StatusRequest};
-use crate::client::{FailoverClient, is_denied, require_leader};
+use crate::client::{FailoverClient, is_permission_denied, require_leader};
 
 /// The timeout of a status request. A slower member is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,10 +58,10 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
                 problem,
             }
         }
-        Ok(Err(status)) if is_denied(&status) => {
+        Ok(Err(status)) if is_permission_denied(&status) => {
             // Ask again with `require_leader`: etcd checks for a leader before it checks permissions.
             let again = timeout(RESPONSE_TIMEOUT, client.status(require_leader(StatusRequest {}))).await;
-            let healthy = matches!(again, Ok(Err(status)) if is_denied(&status));
+            let healthy = matches!(again, Ok(Err(status)) if is_permission_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();
             Member { address, healthy, problem, ..Member::default() }
         }

@@ -8,7 +8,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::api::{Client, RangeRequest, RangeResponse};
-use crate::client::{FailoverClient, Failure, require_leader};
+use crate::client::{CallError, FailoverClient, require_leader};
 
 /// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
 const KEYS_MAX: i64 = 5_000;
@@ -28,21 +28,23 @@ impl Pager {
     }
 
     /// Reads the first keys of a range. Errors: etcd rejects the request, or not even one key arrives in time.
-    pub async fn read(&mut self, calls: &FailoverClient, range: RangeRequest) -> Result<RangeResponse, Failure> {
+    pub async fn read(&mut self, calls: &FailoverClient, range: RangeRequest) -> Result<RangeResponse, CallError> {
         loop {
             let (started, limit) = (Instant::now(), self.keys);
             let call = |channel: Channel| {
                 let request = require_leader(RangeRequest { limit, ..range.clone() });
                 async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
             };
-            match calls.read_within(self.timeout, self.timeout, call).await {
+            match calls.read_with_attempt_timeout(self.timeout, self.timeout, call).await {
                 Ok(page) => {
                     self.grow_if_fast(started.elapsed());
                     return Ok(page);
                 }
-                Err(Failure::Unanswered) if limit > 1 => self.shrink(),
+                Err(CallError::Unanswered) if limit > 1 => self.shrink(),
                 // The page is larger than a gRPC message can be.
-                Err(Failure::Refused(status)) if limit > 1 && status.code() == Code::ResourceExhausted => self.shrink(),
+                Err(CallError::Refused(status)) if limit > 1 && status.code() == Code::ResourceExhausted => {
+                    self.shrink()
+                }
                 Err(failure) => return Err(failure),
             }
         }

@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Client, Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
-use crate::client::{FailoverClient, Failure, is_denied};
+use crate::client::{CallError, FailoverClient, is_permission_denied};
 use crate::connect::Options;
 use crate::error::{ConnectError, root_cause};
 use crate::layout::Layout;
@@ -27,7 +27,7 @@ pub fn encode_marker(cluster: &str, level: u32) -> Bytes {
 }
 
 /// Parses a marker. A damaged one matches no cluster.
-pub fn read_marker(value: &[u8]) -> (String, u32) {
+pub fn parse_marker(value: &[u8]) -> (String, u32) {
     let text = String::from_utf8_lossy(value);
     let (cluster, level) = text.rsplit_once(' ').unwrap_or((&text, "0"));
     (cluster.to_owned(), level.parse().unwrap_or(0))
@@ -42,7 +42,7 @@ fn parse_version(text: &str) -> (u32, u32, u32) {
 fn status_to_error(address: &str, status: &Status) -> ConnectError {
     let address = address.to_owned();
     let cause = root_cause(status);
-    if let Some(TlsError::InvalidCertificate(why)) = tls_error(status) {
+    if let Some(TlsError::InvalidCertificate(why)) = find_tls_error(status) {
         let why = match why {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 "its certificate is not signed by the given CA".to_owned()
@@ -58,7 +58,7 @@ fn status_to_error(address: &str, status: &Status) -> ConnectError {
 }
 
 /// The TLS error in a chain. It is often inside an I/O error, which does not name it as its source.
-fn tls_error(status: &Status) -> Option<&TlsError> {
+fn find_tls_error(status: &Status) -> Option<&TlsError> {
     let mut next: Option<&(dyn std::error::Error + 'static)> = Some(status);
     while let Some(error) = next {
         let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
@@ -81,7 +81,7 @@ async fn check_members(calls: &FailoverClient) -> Result<(), ConnectError> {
             Ok(Ok(status)) => status.into_inner(),
             // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new
             // enough.
-            Ok(Err(status)) if is_denied(&status) => {
+            Ok(Err(status)) if is_permission_denied(&status) => {
                 answered = true;
                 continue;
             }
@@ -108,7 +108,7 @@ async fn check_members(calls: &FailoverClient) -> Result<(), ConnectError> {
 
 /// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` is one that does not exist
 /// yet. Returns whether the prefix is already this cluster's.
-pub async fn inspect(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
+pub async fn check_prefix(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
     check_members(calls).await?;
     let prefix = || options.prefix.clone();
     let read = async |key: Bytes, range_end: Bytes| {
@@ -117,8 +117,8 @@ pub async fn inspect(calls: &FailoverClient, layout: &Layout, options: &Options)
             calls.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| to_connect_error(calls, failure))?;
         Ok::<_, ConnectError>(answer.kvs.into_iter().next())
     };
-    if let Some(found) = read(layout.cluster(), Bytes::new()).await? {
-        let (cluster, level) = read_marker(&found.value);
+    if let Some(found) = read(layout.cluster_key(), Bytes::new()).await? {
+        let (cluster, level) = parse_marker(&found.value);
         if cluster != options.cluster {
             return Err(ConnectError::OtherCluster { prefix: prefix(), cluster });
         }
@@ -134,7 +134,7 @@ pub async fn inspect(calls: &FailoverClient, layout: &Layout, options: &Options)
             return Err(ConnectError::Kubernetes { prefix: prefix() });
         }
     }
-    let (from, to) = layout.all();
+    let (from, to) = layout.full_range();
     match read(from, to).await? {
         Some(_) => Err(ConnectError::Foreign { prefix: prefix() }),
         None if options.must_exist => Err(ConnectError::Missing { prefix: prefix() }),
@@ -143,8 +143,8 @@ pub async fn inspect(calls: &FailoverClient, layout: &Layout, options: &Options)
 }
 
 /// Marks the prefix as this cluster's.
-pub async fn claim(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
-    let key = layout.cluster();
+pub async fn claim_prefix(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
+    let key = layout.cluster_key();
     let absent = Compare {
         target: CompareTarget::Create.into(),
         key: key.clone(),
@@ -159,21 +159,21 @@ pub async fn claim(calls: &FailoverClient, layout: &Layout, options: &Options) -
     };
     match calls.txn(request).await {
         // Read the marker back: another cluster may have won the race, or the outcome is unknown.
-        Ok(_) | Err(Failure::Unknown) => {
-            if inspect(calls, layout, options).await? {
+        Ok(_) | Err(CallError::Unknown) => {
+            if check_prefix(calls, layout, options).await? {
                 return Ok(());
             }
-            Err(to_connect_error(calls, Failure::Unknown))
+            Err(to_connect_error(calls, CallError::Unknown))
         }
         Err(failure) => Err(to_connect_error(calls, failure)),
     }
 }
 
 /// The error for the user after a call has failed.
-pub fn to_connect_error(calls: &FailoverClient, failure: Failure) -> ConnectError {
-    let address = calls.members()[calls.current().0].0.clone();
+pub fn to_connect_error(calls: &FailoverClient, failure: CallError) -> ConnectError {
+    let address = calls.members()[calls.current_member().0].0.clone();
     match failure {
-        Failure::Refused(status) => ConnectError::Refused { address, why: status.message().to_owned() },
+        CallError::Refused(status) => ConnectError::Refused { address, why: status.message().to_owned() },
         _ => ConnectError::Unreachable { address, why: "it has no leader, or is overloaded".into() },
     }
 }
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_marker_is_read_as_it_was_written() {
-        assert_eq!(read_marker(&encode_marker("0a1b", 3)), ("0a1b".into(), 3));
-        assert_eq!(read_marker(b"0a1b"), ("0a1b".into(), 0));
+        assert_eq!(parse_marker(&encode_marker("0a1b", 3)), ("0a1b".into(), 3));
+        assert_eq!(parse_marker(b"0a1b"), ("0a1b".into(), 0));
     }
 }

@@ -60,7 +60,7 @@ impl<T> RevisionQueue<T> {
     }
 
     /// Pops the next revision to apply. If `barred` (another master owns `sole`), waits for a queued deletion.
-    pub fn take(&mut self, barred: bool) -> Option<(Revision, T)> {
+    pub fn pop_ready(&mut self, barred: bool) -> Option<(Revision, T)> {
         if barred && self.deletions == 0 {
             return None;
         }
@@ -70,7 +70,7 @@ impl<T> RevisionQueue<T> {
     }
 
     /// The newest queued revision; 0 if the queue is empty.
-    pub fn newest(&self) -> Revision {
+    pub fn newest_revision(&self) -> Revision {
         self.waiting.back().map_or(Revision(0), |(revision, ..)| *revision)
     }
 }
@@ -84,7 +84,7 @@ impl Shared {
         };
         let Some(step) = step else { return };
         self.publish_status(); // before the key is deleted
-        let key = self.layout.sole_key();
+        let key = self.layout.read_lease_key();
         let (created, request) = match step {
             ReadLeaseStep::Create => {
                 let value = Bytes::copy_from_slice(self.options.name.as_bytes());
@@ -107,7 +107,7 @@ impl Shared {
     }
 
     /// Renews this master's lease, and with it the right to read from memory.
-    pub async fn renew(&self, lease: i64) -> Result<(), StoreError> {
+    pub async fn renew_master_lease(&self, lease: i64) -> Result<(), StoreError> {
         let sent = self.options.clock.now();
         let answer = self.keep_alive(lease.cast_unsigned()).await?;
         if self.group.lock().read_lease.owner.is_none_or(|(owner, _)| owner != lease) {
@@ -115,7 +115,7 @@ impl Shared {
         }
         // Confirm the renewal with a read in the same term. A deposed etcd leader may still renew leases, without
         // effect, but it cannot serve this read, and the other members are in a later term.
-        let request = RangeRequest { key: self.layout.sole_key(), count_only: true, ..RangeRequest::default() };
+        let request = RangeRequest { key: self.layout.read_lease_key(), count_only: true, ..RangeRequest::default() };
         if let Ok(read) = self.client.range(RESPONSE_TIMEOUT, request).await {
             let term = |header: Option<&ResponseHeader>| header.map(|header| header.raft_term);
             if term(read.header.as_ref()) == term(answer.header.as_ref()) {

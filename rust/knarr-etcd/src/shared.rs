@@ -18,7 +18,7 @@ use crate::connect::Options;
 use crate::group::Group;
 use crate::key_locks::KeyLocks;
 use crate::layout::{KeyKind, Layout};
-use crate::preflight::read_marker;
+use crate::preflight::parse_marker;
 use crate::progress::Progress;
 
 /// How long a read waits for etcd. After 4 s, the server would give up.
@@ -49,12 +49,12 @@ pub(crate) struct Shared {
     etcd_id: AtomicU64,
     /// The key in etcd and the revision of the last put, to recognize a restored etcd.
     last: Mutex<Option<(Bytes, Revision)>>,
-    reads: Mutex<Reads>,
+    reads: Mutex<PendingBarriers>,
 }
 
 /// The callers that wait for the next linearizable read, which they share.
 #[derive(Default)]
-struct Reads {
+struct PendingBarriers {
     running: bool,
     waiting: Vec<oneshot::Sender<Result<Revision, StoreError>>>,
 }
@@ -66,7 +66,7 @@ fn log_change(key: &KeyKind, record: Option<&Record>) {
         }
         (KeyKind::Leader, None) => info!("leader lost"),
         (KeyKind::Master(name), Some(record)) => {
-            info!(node = name, address = read_marker(&record.value).0, "master joined")
+            info!(node = name, address = parse_marker(&record.value).0, "master joined")
         }
         (KeyKind::Master(name), None) => info!(node = name, "master left"),
         _ => {}
@@ -143,13 +143,13 @@ impl Shared {
                 group.read_lease.owner = record.map(|record| (record.lease.cast_signed(), record.create_revision));
             }
             (KeyKind::Master(name), Some(record)) => {
-                let (address, level) = read_marker(&record.value);
+                let (address, level) = parse_marker(&record.value);
                 group.masters.insert(name, (address, level));
             }
             (KeyKind::Master(name), None) => {
                 group.masters.remove(&name);
             }
-            (KeyKind::Cluster, Some(record)) => group.level = read_marker(&record.value).1,
+            (KeyKind::Cluster, Some(record)) => group.level = parse_marker(&record.value).1,
             _ => return,
         }
         drop(group);
@@ -161,7 +161,7 @@ impl Shared {
     pub fn publish_status(&self) {
         let standing = {
             let group = self.group.lock();
-            self.reads_until.store(group.reads_until(&self.options.name).0, Ordering::SeqCst);
+            self.reads_until.store(group.read_lease_deadline(&self.options.name).0, Ordering::SeqCst);
             group.standing(&self.options.name)
         };
         self.standing.send_if_modified(|shown| {
@@ -172,7 +172,7 @@ impl Shared {
     }
 
     /// Whether the state in memory includes everything that any master has acknowledged.
-    pub fn is_current(&self) -> bool {
+    pub fn can_read_from_memory(&self) -> bool {
         self.options.clock.now().0 < self.reads_until.load(Ordering::SeqCst) && self.is_open()
     }
 
@@ -186,7 +186,7 @@ impl Shared {
     }
 
     /// Closes the store and notifies its owner, because the state in memory can no longer follow etcd.
-    pub fn fail(&self, why: &str) {
+    pub fn close_with_error(&self, why: &str) {
         self.close();
         (self.options.on_state_lost)(why);
     }
@@ -226,7 +226,7 @@ impl Shared {
                 }
                 std::mem::take(&mut reads.waiting)
             };
-            let request = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
+            let request = RangeRequest { key: self.layout.cluster_key(), count_only: true, ..RangeRequest::default() };
             self.revision_requests.fetch_add(1, Ordering::Relaxed);
             let revision = match self.client.range(BARRIER_TIMEOUT, request).await {
                 Ok(answer) => revision_of(answer.header.as_ref()),

@@ -17,7 +17,7 @@ use crate::error::ConnectError;
 use crate::group::Master;
 use crate::layout::Layout;
 use crate::members::{self, Member};
-use crate::preflight::{claim, inspect, to_connect_error};
+use crate::preflight::{check_prefix, claim_prefix, to_connect_error};
 use crate::shared::Shared;
 use crate::txn::transact;
 
@@ -75,7 +75,7 @@ impl EtcdStore {
     pub fn check(options: &Options) -> Result<(), ConnectError> {
         Worker::start()?.handle.block_on(async {
             let calls = FailoverClient::new(options.channels()?);
-            inspect(&calls, &Layout::new(&options.prefix), options).await.map(|_| ())
+            check_prefix(&calls, &Layout::new(&options.prefix), options).await.map(|_| ())
         })
     }
 
@@ -86,8 +86,8 @@ impl EtcdStore {
         let worker = Worker::start()?;
         let shared = worker.handle.block_on(async {
             let shared = Arc::new(Shared::new(options.clone(), FailoverClient::new(options.channels()?)));
-            if !inspect(&shared.client, &shared.layout, &options).await? {
-                claim(&shared.client, &shared.layout, &options).await?;
+            if !check_prefix(&shared.client, &shared.layout, &options).await? {
+                claim_prefix(&shared.client, &shared.layout, &options).await?;
             }
             let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
             tokio::spawn(shared.clone().run_feed());
@@ -152,18 +152,18 @@ impl EtcdStore {
     /// The masters that are running.
     #[must_use]
     pub fn masters(&self) -> Vec<Master> {
-        self.shared.group.lock().list()
+        self.shared.group.lock().list_masters()
     }
 
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();
-        let listed = self.call(async move { Ok(members::list(&shared.client).await) });
+        let listed = self.run_on_worker(async move { Ok(members::list(&shared.client).await) });
         Box::pin(async move { listed.await.unwrap_or_default() })
     }
 
     /// Runs `work` on the store's own thread, even if the caller stops waiting.
-    fn call<T: Send + 'static>(
+    fn run_on_worker<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> BoxFuture<Result<T, StoreError>> {
@@ -189,15 +189,15 @@ impl Store for EtcdStore {
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         self.shared.writes.fetch_add(1, Ordering::Relaxed);
         let shared = self.shared.clone();
-        self.call(async move { transact(&shared, txn).await })
+        self.run_on_worker(async move { transact(&shared, txn).await })
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {
-        if self.shared.is_current() {
+        if self.shared.can_read_from_memory() {
             return Box::pin(std::future::ready(Ok(self.shared.machine.revision(KeySpace::Cluster))));
         }
         let shared = self.shared.clone();
-        self.call(async move { shared.barrier().await })
+        self.run_on_worker(async move { shared.barrier().await })
     }
 
     fn standing(&self) -> Standing {
@@ -221,26 +221,26 @@ impl Store for EtcdStore {
 
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {
         let shared = self.shared.clone();
-        self.call(async move { shared.compact(space, revision).await })
+        self.run_on_worker(async move { shared.compact(space, revision).await })
     }
 
     fn lease_grant(&self, lease: u64, seconds: i64) -> BoxFuture<Result<(), StoreError>> {
         let shared = self.shared.clone();
-        self.call(async move { shared.lease_grant(lease, seconds).await })
+        self.run_on_worker(async move { shared.lease_grant(lease, seconds).await })
     }
 
     fn lease_revoke(&self, lease: u64) -> BoxFuture<Result<(), StoreError>> {
         let shared = self.shared.clone();
-        self.call(async move { shared.lease_revoke(lease).await })
+        self.run_on_worker(async move { shared.lease_revoke(lease).await })
     }
 
     fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>> {
         let shared = self.shared.clone();
-        self.call(async move { shared.lease_keep_alive(lease).await })
+        self.run_on_worker(async move { shared.lease_keep_alive(lease).await })
     }
 
     fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>> {
         let shared = self.shared.clone();
-        self.call(async move { shared.lease(lease).await })
+        self.run_on_worker(async move { shared.lease(lease).await })
     }
 }

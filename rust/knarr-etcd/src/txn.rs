@@ -22,7 +22,7 @@ use crate::api::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::response_op::Response;
 use crate::api::{self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
-use crate::client::{Failure, revision_of, to_record};
+use crate::client::{CallError, revision_of, to_record};
 use crate::layout::{KeyKind, Layout};
 use crate::shared::Shared;
 
@@ -88,7 +88,7 @@ async fn wait_until_applied(shared: &Shared, revision: Revision) -> Result<(), S
     }
 }
 
-fn txn_error(failure: Failure, txn: &Txn) -> StoreError {
+fn txn_error(failure: CallError, txn: &Txn) -> StoreError {
     match failure.into() {
         StoreError::TooLarge { .. } => {
             let size = |op: &Op| if let Op::Put { key, value, .. } = op { key.len() + value.len() } else { 0 };
@@ -132,7 +132,7 @@ struct Plan {
 impl Plan {
     /// Translates comparisons and operations one to one.
     fn direct(layout: &Layout, txn: &Txn) -> Self {
-        let compare = txn.compare.iter().flat_map(|compare| conditions(layout, txn.space, compare)).collect();
+        let compare = txn.compare.iter().flat_map(|compare| to_etcd_compares(layout, txn.space, compare)).collect();
         Self {
             request: build_request(layout, txn.space, compare, &txn.then, None),
             succeeds: true,
@@ -150,10 +150,10 @@ impl Plan {
         let mut keys: BTreeSet<&Bytes> = ops.iter().filter_map(counter_key).collect();
         for condition in &txn.compare {
             match condition {
-                Compare::Term { .. } => compare.extend(conditions(layout, txn.space, condition)),
+                Compare::Term { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
                 // A range that has changed cannot become unchanged again.
                 Compare::Unchanged { .. } if !succeeds => {}
-                Compare::Unchanged { .. } => compare.extend(conditions(layout, txn.space, condition)),
+                Compare::Unchanged { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
                 Compare::ModRevision { key, .. }
                 | Compare::CreateRevision { key, .. }
                 | Compare::Version { key, .. }
@@ -167,7 +167,7 @@ impl Plan {
         for key in keys {
             let revision = machine.get(txn.space, key, Some(at))?.map_or(Revision(0), |record| record.mod_revision);
             let same = Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision };
-            compare.extend(conditions(layout, txn.space, &same));
+            compare.extend(to_etcd_compares(layout, txn.space, &same));
         }
         Ok(Self {
             request: build_request(layout, txn.space, compare, ops, Some((machine, at))),
@@ -178,7 +178,7 @@ impl Plan {
     }
 }
 
-fn condition(key: Bytes, result: CompareResult, target: CompareTarget, value: TargetUnion) -> api::Compare {
+fn build_etcd_compare(key: Bytes, result: CompareResult, target: CompareTarget, value: TargetUnion) -> api::Compare {
     api::Compare {
         result: result.into(),
         target: target.into(),
@@ -188,14 +188,16 @@ fn condition(key: Bytes, result: CompareResult, target: CompareTarget, value: Ta
     }
 }
 
-fn conditions(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::Compare> {
+fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::Compare> {
     let result = |op: &Cmp| match op {
         Cmp::Equal => CompareResult::Equal,
         Cmp::Greater => CompareResult::Greater,
         Cmp::Less => CompareResult::Less,
         Cmp::NotEqual => CompareResult::NotEqual,
     };
-    let one = |key: &Bytes, op: &Cmp, target, value| vec![condition(layout.key(space, key), result(op), target, value)];
+    let one = |key: &Bytes, op: &Cmp, target, value| {
+        vec![build_etcd_compare(layout.key(space, key), result(op), target, value)]
+    };
     let mod_revision = |revision: &Revision| TargetUnion::ModRevision(revision.0.cast_signed());
     match compare {
         Compare::ModRevision { key, op, revision } => one(key, op, CompareTarget::Mod, mod_revision(revision)),
@@ -211,12 +213,12 @@ fn conditions(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::C
         }
         Compare::Term { term } => {
             let value = TargetUnion::CreateRevision(term.0.cast_signed());
-            vec![condition(layout.leader(), CompareResult::Equal, CompareTarget::Create, value)]
+            vec![build_etcd_compare(layout.leader_key(), CompareResult::Equal, CompareTarget::Create, value)]
         }
         Compare::Unchanged { from, to, since } => {
             let before = |(key, range_end): (Bytes, Bytes)| api::Compare {
                 range_end,
-                ..condition(key, CompareResult::Less, CompareTarget::Mod, mod_revision(&since.next()))
+                ..build_etcd_compare(key, CompareResult::Less, CompareTarget::Mod, mod_revision(&since.next()))
             };
             let (ranged, single) = layout.deletion_markers(space, from, to);
             vec![before(layout.range(space, from, to)), before(ranged), before((single, Bytes::new()))]
@@ -284,7 +286,7 @@ fn collect_results(
     };
     // If nothing has changed, the revision belongs to another transaction.
     let changes = if responses.iter().take(ops.len()).any(changed) {
-        shared.machine.history_of(space, (revision, revision), b"")?
+        shared.machine.history_with_prefix(space, (revision, revision), b"")?
     } else {
         Vec::new()
     };

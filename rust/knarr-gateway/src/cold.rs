@@ -83,14 +83,14 @@ pub trait ColdHandler: Send + Sync {
     }
 
     /// The resources that a GET of this path reads. The first match applies.
-    fn reads(&self) -> &[Reads] {
+    fn reads(&self) -> &[ResourceAlias] {
         &[]
     }
 }
 
 /// A resource of the core group, and the parameters that name its object. An empty text stands for no parameter.
 #[derive(Clone, Debug)]
-pub struct Reads {
+pub struct ResourceAlias {
     pub resource: String,
     pub subresource: String,
     pub namespace_from: String,
@@ -199,7 +199,7 @@ impl ColdRoutes {
     }
 
     /// The resource that a request for a non-resource path reads, if its route declares one.
-    pub(crate) fn alias(&self, method: &str, info: &RequestInfo<'_>) -> Option<Box<ResourcePath<'static>>> {
+    pub(crate) fn aliased_resource(&self, method: &str, info: &RequestInfo<'_>) -> Option<Box<ResourcePath<'static>>> {
         let (handler, _) = self.find(method, info).ok().filter(|_| matches!(method, "GET" | "HEAD"))?;
         let value = |wanted: &str| {
             info.query.pairs().find(|(name, _)| !wanted.is_empty() && *name == wanted).map_or("", |(_, value)| value)

@@ -198,7 +198,7 @@ impl Shared {
     /// A connection to the chosen master, or to any that accepts one.
     async fn dial(&self) -> Option<(TcpStream, SocketAddr)> {
         let first = self.chosen.borrow().master;
-        for master in first.into_iter().chain(self.others(first)) {
+        for master in first.into_iter().chain(self.other_masters(first)) {
             if let Ok(Ok(server)) = timeout(self.patience.trial, TcpStream::connect(master)).await
                 && self.is_in_group(master, first).await
             {
@@ -241,7 +241,7 @@ impl Shared {
     }
 
     /// All other masters, the best first.
-    fn others(&self, but: Option<SocketAddr>) -> Vec<SocketAddr> {
+    fn other_masters(&self, but: Option<SocketAddr>) -> Vec<SocketAddr> {
         let mut found: Vec<SocketAddr> =
             self.masters.borrow().iter().copied().filter(|master| Some(*master) != but).collect();
         found.sort_by_key(|master| self.rank(*master));
@@ -253,7 +253,7 @@ impl Shared {
         if let Some(own) = self.own {
             return if own == current { Vec::new() } else { vec![own] };
         }
-        let mut better = self.others(Some(current));
+        let mut better = self.other_masters(Some(current));
         better.retain(|master| self.rank(*master) < self.rank(current) && self.serving.lock().contains(master));
         let (first, last) = RETURN_SECONDS;
         let pauses = || first as f64 + (RandomState::new().hash_one(0) % ((last - first) * 100)) as f64 / 100.0;
@@ -266,7 +266,7 @@ impl Shared {
         Vec::new()
     }
 
-    fn choose(&self, master: Option<SocketAddr>) {
+    fn select_master(&self, master: Option<SocketAddr>) {
         self.chosen.send_if_modified(|now| {
             let differs = now.master != master;
             if differs {
@@ -327,14 +327,14 @@ async fn monitor_master(shared: &Shared) {
         };
         let candidates = match current {
             Some(current) if health == Health::Ready => shared.preferred_masters(current, &mut due),
-            _ => shared.others(current.filter(|_| listed)),
+            _ => shared.other_masters(current.filter(|_| listed)),
         };
         match shared.first_ready(candidates).await {
             Some(next) => {
                 tracing::info!(master = %next, "switching to another master");
-                shared.choose(Some(next));
+                shared.select_master(Some(next));
             }
-            None if health == Health::Gone => shared.choose(None),
+            None if health == Health::Gone => shared.select_master(None),
             None => {}
         }
         // Masters ignore the poll factor, because their controllers need a fast failover.

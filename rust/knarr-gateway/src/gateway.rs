@@ -30,7 +30,7 @@ use crate::limits::response_budget::ResponseBudget;
 use crate::long_polls::LongPolls;
 use crate::metrics::{Metrics, write_header};
 use crate::proxy::kubelet::Kubelets;
-use crate::statics::Statics;
+use crate::statics::StaticDocuments;
 use crate::webhooks::WebhookClient;
 use crate::wire::body::WatchMetrics;
 
@@ -100,7 +100,7 @@ pub struct Gateway {
     pub signer: ArcSwap<Signer>,
     pub login: Login,
     pub metrics: Metrics,
-    pub statics: Statics,
+    pub statics: StaticDocuments,
     pub cold: ColdRoutes,
     pub definitions: Arc<Definitions>,
     pub aggregator: Arc<Aggregator>,
@@ -136,7 +136,7 @@ impl Objects for NodeObjects {
     }
 
     fn pods_of_node(&self, node: &str) -> Vec<Value> {
-        self.0.read_bound("", "pods", node)
+        self.0.read_bound_to_node("", "pods", node)
     }
 
     fn claim_of_volume(&self, name: &str) -> Option<(String, String)> {
@@ -176,7 +176,7 @@ impl Gateway {
             tokens,
             signer: ArcSwap::from_pointee(config.signer),
             metrics: Metrics::default(),
-            statics: Statics::default(),
+            statics: StaticDocuments::default(),
             cold: ColdRoutes::default(),
             health: Health::default(),
             flow: Arc::new(flow),
@@ -231,7 +231,7 @@ impl Gateway {
         use std::fmt::Write as _;
         use std::sync::atomic::Ordering::Relaxed;
         let mut out = self.metrics.render();
-        self.flow.metrics(&mut out);
+        self.flow.write_metrics(&mut out);
         // Writing to a String cannot fail.
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         let _ = writeln!(out, "apiserver_longrunning_requests{{verb=\"WATCH\"}} {}", self.watches.open.load(Relaxed));
@@ -243,14 +243,14 @@ impl Gateway {
             "gauge",
             "Bytes of large responses that clients have not read yet.",
         );
-        let _ = writeln!(out, "knarr_unread_answer_bytes {}", self.unread.bytes());
+        let _ = writeln!(out, "knarr_unread_answer_bytes {}", self.unread.used_bytes());
         write_header(
             &mut out,
             "knarr_renewals_total",
             "counter",
             "Updates that changed a time only, as those of Leases.",
         );
-        let _ = writeln!(out, "knarr_renewals_total {}", self.machinery.renewals());
+        let _ = writeln!(out, "knarr_renewals_total {}", self.machinery.fast_renewal_count());
         out
     }
 }
@@ -261,7 +261,7 @@ impl Api for Gateway {
     fn call(&self, request: Request) -> BoxFuture<Response> {
         let user = request.user.clone();
         let fields = FieldSelector::parse(&request.options.field_selector).unwrap_or_default();
-        let target = access::target(&request, fields.requires_equal("spec.nodeName"));
+        let target = access::target(&request, fields.required_value("spec.nodeName"));
         let attributes = Attributes { verb: request.verb.as_str(), target };
         let allowed = self.authorize(&user, &attributes);
         let verb = request.verb;
@@ -271,17 +271,17 @@ impl Api for Gateway {
         let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, allowed.is_ok()));
         Box::pin(audit::run_audited(trail, async move {
             if let Err(status) = allowed {
-                return refusal(&status);
+                return error_response(&status);
             }
             match asked.acquire().await {
                 Ok(_permit) => machinery.handle(request).await,
-                Err(status) => refusal(&status),
+                Err(status) => error_response(&status),
             }
         }))
     }
 }
 
-fn refusal(status: &Status) -> Response {
+fn error_response(status: &Status) -> Response {
     let retry_after = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     Response::Whole {
         code: status.code,

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use http::{HeaderName, HeaderValue};
-use knarr_metrics::{Family, process, write_header, write_sample};
+use knarr_metrics::{Family, write_header, write_process_metrics, write_sample};
 use parking_lot::RwLock;
 
 use crate::query::Query;
@@ -62,12 +62,12 @@ impl Default for Health {
 impl Health {
     /// Sets a check of /readyz (and /healthz). A check does not exist before it is first set.
     pub fn set(&self, name: &str, passed: bool) {
-        self.put(Check { name: name.to_owned(), passed, live: false });
+        self.upsert_check(Check { name: name.to_owned(), passed, live: false });
     }
 
     /// Sets a check of all three endpoints.
     pub fn set_live(&self, name: &str, passed: bool) {
-        self.put(Check { name: name.to_owned(), passed, live: true });
+        self.upsert_check(Check { name: name.to_owned(), passed, live: true });
     }
 
     /// Sets the header [`GROUP`]. Errors: the text cannot be a header.
@@ -76,7 +76,7 @@ impl Health {
         Ok(())
     }
 
-    fn put(&self, check: Check) {
+    fn upsert_check(&self, check: Check) {
         let mut checks = self.checks.write();
         match checks.iter_mut().find(|known| known.name == check.name) {
             Some(known) => *known = check,
@@ -86,17 +86,17 @@ impl Health {
 
     /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: kube-apiserver's
     /// check `etcd`; its argument says whether /livez asks.
-    pub fn answer(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
-        let mut reply = self.results(path, query, store)?;
+    pub fn respond(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
+        let mut reply = self.report_checks(path, query, store)?;
         if let Some(group) = self.group.read().as_ref().filter(|_| path == "/readyz") {
             reply.headers_mut().insert(GROUP, group.clone());
         }
         Some(reply)
     }
 
-    fn results(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
+    fn report_checks(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         if path == "/metrics/slis" {
-            return Some(reply::metrics(self.slis()));
+            return Some(reply::metrics(self.render_slis()));
         }
         let (endpoint, name) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
         if !matches!(endpoint, "livez" | "readyz" | "healthz") {
@@ -138,7 +138,7 @@ impl Health {
     }
 
     /// The results of the checks that clients have requested. Source: component-base `metrics/prometheus/slis`.
-    fn slis(&self) -> String {
+    fn render_slis(&self) -> String {
         let mut out = String::new();
         let name = "kubernetes_healthcheck";
         write_header(&mut out, name, "gauge", "Whether a health check passed the last time.");
@@ -151,7 +151,7 @@ impl Health {
                 write_sample(&mut out, name, &format!("{labels},status=\"{status}\""), count.load(Relaxed));
             }
         });
-        process(&mut out);
+        write_process_metrics(&mut out);
         out
     }
 }
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     fn code(health: &Health, path: &str, query: &str) -> u16 {
-        health.answer(path, &Query::parse(query), |_| true).map_or(0, |reply| reply.status().as_u16())
+        health.respond(path, &Query::parse(query), |_| true).map_or(0, |reply| reply.status().as_u16())
     }
 
     #[test]
@@ -199,10 +199,11 @@ mod tests {
         health.set("kinds", true);
         assert_eq!(code(&health, "/healthz/", ""), 200);
         assert_eq!(code(&health, "/metrics", ""), 0);
-        let without_store =
-            |path: &str| health.answer(path, &Query::default(), |live| live).map_or(0, |reply| reply.status().as_u16());
+        let without_store = |path: &str| {
+            health.respond(path, &Query::default(), |live| live).map_or(0, |reply| reply.status().as_u16())
+        };
         assert_eq!(["/readyz", "/readyz/etcd", "/healthz", "/livez"].map(without_store), [500, 500, 500, 200]);
-        let slis = health.slis();
+        let slis = health.render_slis();
         assert!(slis.contains("kubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 0\n"), "{slis}");
         assert!(slis.contains("_total{name=\"etcd\",type=\"readyz\",status=\"success\"} 2\n"), "{slis}");
     }

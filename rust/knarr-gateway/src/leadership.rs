@@ -57,7 +57,7 @@ impl Gateway {
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };
-        let wait = match timeout::timeout(query) {
+        let wait = match timeout::parse_timeout(query) {
             Ok(asked) => self.wait_for_term(
                 known,
                 asked.filter(|asked| !asked.is_zero()).map_or(POLL_TIMEOUT, |asked| asked.min(POLL_TIMEOUT)),
@@ -70,7 +70,7 @@ impl Gateway {
             // Everything that earlier leaders wrote is applied here and included in this revision. The client's watches
             // may lag behind, so send them the revision, so that the client knows when they have caught up.
             revision = self.machinery.revision();
-            self.machinery.hub().send_bookmarks(knarr_watch::owner(&user.name));
+            self.machinery.hub().send_bookmarks(knarr_watch::hash_user(&user.name));
         }
         let body = format!("{{\"term\":{term},\"revision\":{revision}}}\n");
         reply(200, JSON, ReplyBody::whole(vec![body.into()]))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 use hashbrown::{Equivalent, HashMap};
 pub use knarr_metrics::write_header;
-use knarr_metrics::{Histogram, process, write_sample};
+use knarr_metrics::{Histogram, write_process_metrics, write_sample};
 use parking_lot::RwLock;
 
 /// The upper bounds of the buckets in seconds: kube-apiserver's, and four finer ones up to 10 ms.
@@ -165,7 +165,7 @@ impl Metrics {
         let name = "apiserver_client_certificate_expiration_seconds";
         write_header(&mut out, name, "histogram", "Remaining lifetime of the client certificates of requests.");
         self.client_certificates.write(&mut out, name, "");
-        process(&mut out);
+        write_process_metrics(&mut out);
         for source in self.sources.read().iter() {
             source(&mut out);
         }

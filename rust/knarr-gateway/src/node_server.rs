@@ -26,7 +26,7 @@ use crate::authn::revocation::Revocations;
 use crate::cold::{ColdReply, ColdRequest};
 use crate::conn::listen::{self, Peer, PeerCertificate};
 use crate::conn::tls::ServerTls;
-use crate::limits::clients::host;
+use crate::limits::clients::host_address;
 use crate::limits::shares::Shares;
 use crate::query::{self, Query};
 use crate::wire::body::{BodyError, ReplyBody};
@@ -81,14 +81,14 @@ impl NodeServer {
             let calls = Arc::new(Shares::new(CALLS_MAX, CLIENT_CALLS_MAX));
             let handler: listen::Handler = Arc::new(move |peer, request| {
                 let (server, calls) = (self.clone(), calls.clone());
-                Box::pin(async move { server.answer(&calls, peer, request).await })
+                Box::pin(async move { server.handle_request(&calls, peer, request).await })
             });
             listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
             Ok(())
         })
     }
 
-    async fn answer(&self, calls: &Shares, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
+    async fn handle_request(&self, calls: &Shares, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let user = match (peer.certificate.user(ASN1Time::now().timestamp()), &peer.certificate) {
             (Some(user), _) => user.clone(),
             (None, PeerCertificate::None) if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
@@ -123,7 +123,7 @@ impl NodeServer {
             body,
         };
         let is_host = call.user.groups.iter().any(|group| group == knarr_authz::MASTERS || group == "system:nodes");
-        let holder = if certified { call.user.name.clone() } else { host(peer.address.ip()).to_string() };
+        let holder = if certified { call.user.name.clone() } else { host_address(peer.address.ip()).to_string() };
         let turn = if is_host { None } else { Some(calls.reserve(&holder, 1).await) };
         let response = self.handler.call(call).await;
         drop(turn);

@@ -49,7 +49,7 @@ impl<'a> Query<'a> {
     }
 
     /// All pairs, also the repeated ones, for a proxy that encodes them again.
-    pub fn with_repeats(&self) -> Vec<(String, String)> {
+    pub fn pairs_with_repeats(&self) -> Vec<(String, String)> {
         decode_pairs(self.raw).map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
     }
 }

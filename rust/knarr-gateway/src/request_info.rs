@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use http::Method;
 use knarr_authz::{Attributes, Target};
 use knarr_value::FieldSelector;
-use knarr_value::formats::path_segment;
+use knarr_value::formats::validate_path_segment;
 
 use crate::query::{Query, decode};
 
@@ -149,13 +149,13 @@ impl<'a> RequestInfo<'a> {
 
     /// The only object that a list or watch selects.
     pub fn selected_name(&self) -> Option<&str> {
-        let name = self.fields.requires_equal("metadata.name")?;
-        (self.verb != "deletecollection" && path_segment(name).is_empty()).then_some(name)
+        let name = self.fields.required_value("metadata.name")?;
+        (self.verb != "deletecollection" && validate_path_segment(name).is_empty()).then_some(name)
     }
 
     /// The node to whose objects the request is limited.
     pub fn selected_node(&self) -> Option<&str> {
-        self.fields.requires_equal("spec.nodeName").filter(|node| !node.is_empty())
+        self.fields.required_value("spec.nodeName").filter(|node| !node.is_empty())
     }
 }
 

@@ -47,7 +47,8 @@ impl Gateway {
 
     /// Reviews an object that a client has posted to a cold route.
     pub(crate) async fn review_posted(&self, request: &ColdRequest, object: &mut Value) -> Result<Vec<String>, Status> {
-        let Some(at) = request.resource.as_ref().filter(|at| self.machinery.is_reviewed(&at.group, &at.resource))
+        let Some(at) =
+            request.resource.as_ref().filter(|at| self.machinery.has_webhooks_or_policies(&at.group, &at.resource))
         else {
             return Ok(Vec::new());
         };
@@ -67,7 +68,7 @@ impl Gateway {
     pub(crate) async fn review_stream(&self, target: &Target<'_>) -> Result<Vec<String>, Status> {
         let at = target.info;
         // Reading logs is an ordinary read, which admission does not see.
-        if at.subresource == "log" || !self.machinery.is_reviewed(&at.group, &at.resource) {
+        if at.subresource == "log" || !self.machinery.has_webhooks_or_policies(&at.group, &at.resource) {
             return Ok(Vec::new());
         }
         let mut object = stream_options(&at.resource, &at.subresource, at.rest, target.query);

@@ -34,7 +34,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
         return Route::NotFound;
     }
     if !found.subresource.is_empty() {
-        return subresource(kind, found, method);
+        return subresource_route(kind, found, method);
     }
     match method.as_str() {
         // Exclude `?watch=true`: a cold route would respond with a list, which was not authorized.
@@ -50,7 +50,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
     }
 }
 
-fn subresource(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method) -> Route {
+fn subresource_route(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method) -> Route {
     if !is_proxied(found) {
         return match kind.subresource(&found.subresource) {
             Some(known) if !known.cold && found.rest.is_empty() => Route::Object,

@@ -70,7 +70,7 @@ impl Call<'_> {
     }
 }
 
-fn account(client: &Option<Arc<Client>>) -> Option<&Account> {
+fn account_of(client: &Option<Arc<Client>>) -> Option<&Account> {
     client.as_ref().map(|client| &*client.account)
 }
 
@@ -79,7 +79,7 @@ impl Gateway {
     pub(crate) async fn serve_request(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let started = Instant::now();
         let (mut parts, body) = request.into_parts();
-        let body = Upload::network(body, parts.version);
+        let body = Upload::from_incoming(body, parts.version);
         let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
         let uri = parts.uri.clone();
         let info = self.request_info(&parts.method, &uri);
@@ -91,7 +91,7 @@ impl Gateway {
             PendingRequest::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
         let identified = self.identify(&peer, &parts.headers, &info).await;
         let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
-        let trail = arrival.identified(sender.as_deref());
+        let trail = arrival.begin_trail(sender.as_deref());
         upgrade::remove_bearer(&mut parts.headers);
         if trail.is_some() && info.path.starts_with("/apis/") {
             // An aggregated server records the request under the same id.
@@ -108,7 +108,7 @@ impl Gateway {
             self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
         }
         answer.headers_mut().insert(&AUDIT_ID, reply::never_indexed(audit_id));
-        answer.headers_mut().insert(DATE, reply::date(self.clock.wall()));
+        answer.headers_mut().insert(DATE, reply::date_header(self.clock.wall()));
         if parts.method == Method::HEAD {
             *answer.body_mut() = ReplyBody::Empty;
         }
@@ -120,7 +120,7 @@ impl Gateway {
     fn request_info<'a>(&self, method: &Method, uri: &'a Uri) -> RequestInfo<'a> {
         let mut info = RequestInfo::parse(method, uri.path(), uri.query().unwrap_or_default());
         if info.resource.is_none() {
-            info.alias = self.cold.alias(method.as_str(), &info);
+            info.alias = self.cold.aliased_resource(method.as_str(), &info);
         }
         info
     }
@@ -160,17 +160,18 @@ impl Gateway {
                 None,
             ));
         }
-        let client = self.clients.find(&sender, peer.address.ip());
+        let client = self.clients.find_or_create(&sender, peer.address.ip());
         if !peer.connection.is_authenticated() {
-            let usage = client.as_ref().map(|client| self.clients.open(client, &sender, 1, 0)).transpose()?;
+            let usage = client.as_ref().map(|client| self.clients.acquire_usage(client, &sender, 1, 0)).transpose()?;
             peer.connection.authenticate(usage);
         }
         if let Some(client) = &client {
             self.clients.check_rate(client, &sender)?;
         }
         let permitted = pin!(self.recheck_if_stale(|| self.authorize_sender(&sender, parts, info, open, trail)));
-        let user = run_fairly(account(&client), permitted).await?;
-        let client = if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find(&user, peer.address.ip()) };
+        let user = run_fairly(account_of(&client), permitted).await?;
+        let client =
+            if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find_or_create(&user, peer.address.ip()) };
         Ok((user, client))
     }
 
@@ -222,7 +223,7 @@ impl Gateway {
             let started = Instant::now();
             let id = self.request_ids.next();
             let trail =
-                PendingRequest::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
+                PendingRequest::new(self.audit.get(), id.as_bytes(), &parts, &info, None).begin_trail(Some(&user));
             let mut answer = match self
                 .recheck_if_stale(|| self.authorize_sender(&user, &parts, &info, false, trail.as_deref()))
                 .await
@@ -230,7 +231,8 @@ impl Gateway {
                 Err(status) => reply::status(&status),
                 Ok(user) => {
                     let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
-                    audit::with_trail(trail.clone(), self.serve_with_timeout(&call, Upload::memory(body), None)).await
+                    audit::with_trail(trail.clone(), self.serve_with_timeout(&call, Upload::from_bytes(body), None))
+                        .await
                 }
             };
             if let Some(trail) = trail {
@@ -254,7 +256,7 @@ impl Gateway {
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
-        let limit = match timeout::timeout(&call.info.query) {
+        let limit = match timeout::parse_timeout(&call.info.query) {
             // Streams have no limit. This call only starts them, and waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
@@ -264,7 +266,7 @@ impl Gateway {
         };
         // Boxed because it is large and would be copied with everything around it.
         let mut work = Box::pin(self.serve_with_limits(call, body, upgrade, long_running));
-        let answered = self.run_with_timeout(limit, run_fairly(account(&call.client), work.as_mut())).await;
+        let answered = self.run_with_timeout(limit, run_fairly(account_of(&call.client), work.as_mut())).await;
         answered
             .unwrap_or_else(|| Err(Status::timeout(TIMEOUT_MESSAGE)))
             .unwrap_or_else(|status| reply::rejection(&status))
@@ -283,7 +285,7 @@ impl Gateway {
             Some(client) if long_running => {
                 let watching = call.info.verb == "watch";
                 let weight = if watching { clients::watch_weight(&call.info.query) } else { 1 };
-                usage = Some(self.clients.open(client, &call.user, u32::from(!watching), weight)?);
+                usage = Some(self.clients.acquire_usage(client, &call.user, u32::from(!watching), weight)?);
             }
             Some(client) => {
                 let bytes = body.size().unwrap_or(usize::MAX).min(self.body_bytes_max);
@@ -295,7 +297,7 @@ impl Gateway {
             self.flow.request_seat(&call.user, &call.info.attributes(), call.mutates(), long_running).acquire().await?;
         let mut answer = self.route(call, body, upgrade).await;
         place.add_headers(answer.headers_mut());
-        stream_usage::hold(usage, &mut answer, call.peer);
+        stream_usage::hold_until_closed(usage, &mut answer, call.peer);
         Ok(answer)
     }
 
@@ -354,14 +356,14 @@ impl Gateway {
         if let Some(found) = &call.info.resource
             && let Some(kind) = registry.find(&found.group, &found.version, &found.resource)
         {
-            audit::with(|trail| trail.record_deprecation(&kind.compiled));
+            audit::with_current(|trail| trail.record_deprecation(&kind.compiled));
             match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                 Route::Object => {
                     let reply = self.serve_object(call, kind.clone(), found, body).await;
                     if call.info.verb != "watch" {
                         return reply;
                     }
-                    return websocket_body::watch(&call.parts.headers, upgrade, reply);
+                    return websocket_body::upgrade_watch(&call.parts.headers, upgrade, reply);
                 }
                 Route::Node => {
                     if let Err(denied) = Box::pin(self.authorize_session(&call.user, call.info)).await {
@@ -374,7 +376,7 @@ impl Gateway {
                         parts: call.parts,
                         user: &call.user,
                     };
-                    return proxy::answer(self, target, body, upgrade).await;
+                    return proxy::serve_proxied(self, target, body, upgrade).await;
                 }
                 Route::WrongMethod => return reply::method_not_allowed(),
                 Route::NotFound => return reply::not_found(kind.compiled.custom.is_none()),
@@ -383,10 +385,10 @@ impl Gateway {
         }
         let path = call.info.path;
         if matches!(call.info.verb, "get" | "head" | "list") {
-            if let Some(reply) = self.statics.answer(path, &call.info.query, &call.parts.headers) {
+            if let Some(reply) = self.statics.respond(path, &call.info.query, &call.parts.headers) {
                 return reply;
             }
-            if let Some(mut reply) = self.health.answer(path, &call.info.query, |live| self.store_is_healthy(live)) {
+            if let Some(mut reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
                 if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
                     health::set_poll_factor(&mut reply, peer.connection.anonymous_count());
                 }
@@ -402,7 +404,7 @@ impl Gateway {
         }
         match self.cold.find(call.parts.method.as_str(), call.info) {
             Ok((handler, params)) => {
-                let reply = self.cold(call, handler, params, body).await;
+                let reply = self.serve_cold_route(call, handler, params, body).await;
                 self.unread.hold(&call.user.name, call.mutates(), reply).await
             }
             Err(true) => reply::method_not_allowed(),
@@ -439,27 +441,28 @@ impl Gateway {
             Err(status) => return reply::status(&status),
         };
         if matches!(request.verb, Verb::List | Verb::Watch) || (request.verb == Verb::Get && call.client.is_some()) {
-            return Box::pin(self.unread.hold_read(&call.user.name, || self.handle(call, request.clone()))).await;
+            return Box::pin(self.unread.hold_read(&call.user.name, || self.call_machinery(call, request.clone())))
+                .await;
         }
         let mutating = request.verb.mutates();
-        let reply = self.handle(call, request).await;
+        let reply = self.call_machinery(call, request).await;
         self.unread.hold(&call.user.name, mutating, reply).await
     }
 
-    async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
+    async fn call_machinery(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
         let bytes = offload::object_bytes(&self.machinery, &request);
-        let _writing = match account(&call.client) {
+        let _writing = match account_of(&call.client) {
             Some(account) if request.verb.mutates() => account.begin_write(bytes).await,
             _ => None,
         };
         // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
-        let suspect = bytes > 0 && account(&call.client).is_some_and(Account::is_slow);
+        let suspect = bytes > 0 && account_of(&call.client).is_some_and(Account::is_slow);
         let response = if suspect || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
         } else {
             Box::pin(self.machinery.handle(request)).await
         };
-        self.respond(response, call)
+        self.to_reply(response, call)
     }
 
     async fn object_request(
@@ -499,12 +502,12 @@ impl Gateway {
     }
 
     /// Converts the machinery's response to HTTP.
-    fn respond(&self, response: Response, call: &Call<'_>) -> Reply {
+    fn to_reply(&self, response: Response, call: &Call<'_>) -> Reply {
         match response {
             Response::Whole { code, content_type, chunks, warnings, retry_after } => {
                 let mut reply = reply(code, HeaderValue::from_static(content_type), ReplyBody::whole(chunks));
-                reply::warnings(&mut reply, &warnings);
-                reply::retry_after(&mut reply, retry_after);
+                reply::add_warnings(&mut reply, &warnings);
+                reply::set_retry_after(&mut reply, retry_after);
                 reply
             }
             Response::Watch { content_type, mut watcher, warnings, .. } => {
@@ -512,13 +515,13 @@ impl Gateway {
                 let company = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
                 let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), company)));
                 let mut reply = reply(200, HeaderValue::from_static(content_type), body);
-                reply::warnings(&mut reply, &warnings);
+                reply::add_warnings(&mut reply, &warnings);
                 reply
             }
         }
     }
 
-    async fn cold(
+    async fn serve_cold_route(
         &self,
         call: &Call<'_>,
         handler: Arc<dyn crate::cold::ColdHandler>,
@@ -553,7 +556,7 @@ impl Gateway {
         let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
         let expensive = offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body)
             || call.info.resource.as_ref().is_some_and(evaluates)
-            || account(&call.client).is_some_and(Account::is_slow);
+            || account_of(&call.client).is_some_and(Account::is_slow);
         let response = if expensive {
             self.offload.run(&call.user.name, handler.call(request)).await
         } else {

@@ -27,12 +27,12 @@ type Table = HashMap<String, Vec<Document>, foldhash::fast::RandomState>;
 
 /// All documents; readers never wait for a writer.
 #[derive(Default)]
-pub struct Statics {
+pub struct StaticDocuments {
     table: ArcSwap<Table>,
     writing: Mutex<()>,
 }
 
-impl Statics {
+impl StaticDocuments {
     /// Sets the document at `path` for its content type; other types at this path stay. The first one is the response
     /// to `*/*`.
     pub fn set(&self, path: &str, document: Document) {
@@ -55,7 +55,7 @@ impl Statics {
     }
 
     /// The response, or None if there is no document at `path`.
-    pub fn answer(&self, path: &str, query: &Query<'_>, headers: &HeaderMap) -> Option<Reply> {
+    pub fn respond(&self, path: &str, query: &Query<'_>, headers: &HeaderMap) -> Option<Reply> {
         let table = self.table.load();
         let forms = table.get(path).or_else(|| table.get(path.trim_end_matches('/')))?;
         let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok());
@@ -64,7 +64,7 @@ impl Statics {
             // A document with a single representation ignores the Accept header. For example, clients that check tokens
             // always get the keys.
             [only] => Some(only),
-            _ => negotiate::choose(accept, offers.clone()).and_then(|at| forms.get(at)),
+            _ => negotiate::choose_offer(accept, offers.clone()).and_then(|at| forms.get(at)),
         };
         let Some(document) = chosen else {
             let accepted = offers.collect::<Vec<_>>().join(", ");
@@ -101,8 +101,8 @@ impl Statics {
 mod tests {
     use super::*;
 
-    fn statics() -> Statics {
-        let statics = Statics::default();
+    fn statics() -> StaticDocuments {
+        let statics = StaticDocuments::default();
         for (content_type, body) in [("application/json", "plain"), ("application/json;g=x;v=v2;as=List", "grouped")] {
             let content_type = HeaderValue::from_static(content_type);
             statics.set("/api", Document { content_type, body: body.into(), etag: "E1".into(), immutable: true });
@@ -118,7 +118,7 @@ mod tests {
     fn the_form_asked_for_is_answered() {
         let statics = statics();
         let body = |accept: &'static str| match statics
-            .answer("/api", &Query::parse(""), &headers(&[("accept", accept)]))
+            .respond("/api", &Query::parse(""), &headers(&[("accept", accept)]))
             .expect("there")
             .into_body()
         {
@@ -128,25 +128,27 @@ mod tests {
         assert_eq!(body("application/json;as=List;v=v2;g=x,application/json"), "grouped");
         assert_eq!(body("application/json, */*"), "plain");
         assert_eq!(
-            statics.answer("/api", &Query::parse(""), &headers(&[("accept", "text/css")])).expect("there").status(),
+            statics.respond("/api", &Query::parse(""), &headers(&[("accept", "text/css")])).expect("there").status(),
             406
         );
         let content_type = HeaderValue::from_static("application/jwk-set+json");
         statics.set("/keys", Document { content_type, body: "{}".into(), etag: String::new(), immutable: false });
         let json = headers(&[("accept", "application/json")]);
-        let code = statics.answer("/keys", &Query::parse(""), &json).map(|reply| reply.status().as_u16());
+        let code = statics.respond("/keys", &Query::parse(""), &json).map(|reply| reply.status().as_u16());
         assert_eq!(code, Some(200), "the only form there is");
-        assert!(statics.answer("/apix", &Query::parse(""), &HeaderMap::new()).is_none());
+        assert!(statics.respond("/apix", &Query::parse(""), &HeaderMap::new()).is_none());
     }
 
     #[test]
     fn a_known_etag_is_304_and_a_hashed_url_is_kept_for_good() {
         let statics = statics();
-        let reply = statics.answer("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E1\"")])).expect("there");
+        let reply =
+            statics.respond("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E1\"")])).expect("there");
         assert_eq!((reply.status().as_u16(), reply.body().len()), (304, Some(0)));
-        let reply = statics.answer("/api", &Query::parse("hash=E1"), &HeaderMap::new()).expect("there");
+        let reply = statics.respond("/api", &Query::parse("hash=E1"), &HeaderMap::new()).expect("there");
         assert_eq!(reply.headers()[CACHE_CONTROL], "public, immutable");
-        let reply = statics.answer("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E0\"")])).expect("there");
+        let reply =
+            statics.respond("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E0\"")])).expect("there");
         assert_eq!((reply.status().as_u16(), &reply.headers()[ETAG]), (200, &HeaderValue::from_static("\"E1\"")));
     }
 }

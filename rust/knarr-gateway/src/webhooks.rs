@@ -64,14 +64,14 @@ impl Webhooks for WebhookClient {
     fn post(&self, target: Arc<Target>, body: Bytes, timeout: Duration) -> BoxFuture<Result<Bytes, String>> {
         let shared = Arc::clone(&self.shared);
         let called = self.runtime.spawn(async move {
-            let url = format!("{}?timeout={}s", url(&target), timeout.as_secs());
+            let url = format!("{}?timeout={}s", webhook_url(&target), timeout.as_secs());
             let failed = |why: String| format!("Post {}: {why}", quote(&url));
-            match tokio::time::timeout(timeout, shared.exchange(&target, &url, body)).await {
+            match tokio::time::timeout(timeout, shared.send_review(&target, &url, body)).await {
                 Err(_) => Err(failed("context deadline exceeded".to_owned())),
                 Ok(Err(why)) => Err(failed(why)),
                 // client-go treats 200 to 206 as success.
                 Ok(Ok((code, answer))) if (200..=206).contains(&code.as_u16()) => Ok(answer),
-                Ok(Ok((code, answer))) => Err(refusal(code, &answer)),
+                Ok(Ok((code, answer))) => Err(failure_message(code, &answer)),
             }
         });
         Box::pin(async move { called.await.unwrap_or_else(|_| Err("the call of the webhook panicked".to_owned())) })
@@ -79,7 +79,7 @@ impl Webhooks for WebhookClient {
 }
 
 /// The address of a webhook as errors show it.
-fn url(target: &Target) -> String {
+fn webhook_url(target: &Target) -> String {
     match &target.place {
         Endpoint::Url(url) => url.clone(),
         Endpoint::Service { namespace, name, port, path } => {
@@ -90,7 +90,7 @@ fn url(target: &Target) -> String {
 }
 
 /// Returns client-go's message for a failed response.
-fn refusal(code: StatusCode, body: &[u8]) -> String {
+fn failure_message(code: StatusCode, body: &[u8]) -> String {
     match code.as_u16() {
         404 => "the server could not find the requested resource".to_owned(),
         500.. => {
@@ -103,7 +103,7 @@ fn refusal(code: StatusCode, body: &[u8]) -> String {
 }
 
 impl Shared {
-    async fn exchange(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
+    async fn send_review(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
         let way = self.resolve(target)?;
         let without_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
         let after_host = without_scheme.trim_start_matches(|c| !matches!(c, '/' | '?'));
@@ -115,20 +115,20 @@ impl Shared {
             request.map_err(|error| error.to_string())
         };
         // Try the next connection after an error: the webhook may close an idle connection just as it is reused.
-        while let Some(mut sender) = self.take(target) {
+        while let Some(mut sender) = self.take_idle_connection(target) {
             if sender.ready().await.is_ok()
                 && let Ok(response) = sender.send_request(request()?).await
             {
-                return self.finish(target, sender, response).await;
+                return self.read_and_release(target, sender, response).await;
             }
         }
         let config = tls::config_with_ca(&target.ca).map_err(|error| error.to_string())?;
         let mut sender = outbound::connect(&way.address, &way.name, config).await?;
         let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
-        self.finish(target, sender, response).await
+        self.read_and_release(target, sender, response).await
     }
 
-    async fn finish(
+    async fn read_and_release(
         &self,
         target: &Arc<Target>,
         sender: Sender,
@@ -144,7 +144,7 @@ impl Shared {
         Ok((code, body))
     }
 
-    fn take(&self, target: &Target) -> Option<Sender> {
+    fn take_idle_connection(&self, target: &Target) -> Option<Sender> {
         let mut idle = self.idle.lock();
         idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = idle.iter().rposition(|connection| *connection.target == *target)?;
@@ -155,7 +155,7 @@ impl Shared {
         match &target.place {
             Endpoint::Service { namespace, name, port, .. } => {
                 let machinery = self.machinery.upgrade().ok_or("the server is stopping")?;
-                let address = locate::service(&machinery, namespace, name, *port)?;
+                let address = locate::service_endpoint(&machinery, namespace, name, *port)?;
                 Ok(Destination { address, name: format!("{name}.{namespace}.svc") })
             }
             Endpoint::Url(url) => {
@@ -176,6 +176,6 @@ mod tests {
     #[test]
     fn errors_show_where_a_webhook_is() {
         let place = Endpoint::Service { namespace: "a".into(), name: "b".into(), port: 443, path: "x".into() };
-        assert_eq!(url(&Target { place, ca: Vec::new() }), "https://b.a.svc:443/x");
+        assert_eq!(webhook_url(&Target { place, ca: Vec::new() }), "https://b.a.svc:443/x");
     }
 }

@@ -49,7 +49,7 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
             let health = health::Health::default();
             health.set("own", code == 200);
             group.inspect(|group| health.set_group(group).expect("a header"));
-            health.answer(request.uri().path(), &Default::default(), |_| true).expect("a health path")
+            health.respond(request.uri().path(), &Default::default(), |_| true).expect("a health path")
         })
     });
     let served = listen::serve(

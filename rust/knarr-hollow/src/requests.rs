@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
-use crate::sample::{Failure, Sample, Samples, call, revision_in, send};
+use crate::sample::{Failure, Sample, Samples, json_call, last_resource_version, send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval of requests to a server that has stopped responding.
@@ -124,21 +124,21 @@ impl State {
         let RequestPlan { method, paths, body, content_type, delete, .. } = &self.shots;
         let path = paths[number as usize % paths.len()].fill(number);
         let first =
-            Call { content_type: content_type.clone(), ..call(method.clone(), path, body.fill(number), TIMEOUT) };
+            Call { content_type: content_type.clone(), ..json_call(method.clone(), path, body.fill(number), TIMEOUT) };
         let done = self.send(number, false, &first).await;
         drop(permit);
         let (true, Some((after, paths, body))) = (done, delete) else { return };
         tokio::time::sleep(*after).await;
         let _permit = self.permits.acquire().await;
         let path = paths[number as usize % paths.len()].fill(number);
-        self.send(number, true, &call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
+        self.send(number, true, &json_call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
     }
 
     async fn send(&self, number: u32, again: bool, call: &Call) -> bool {
         let began = Instant::now();
         let sent = send(&self.client, call).await;
         let took = began.elapsed();
-        let outcome = sent.map(|answer| revision_in(&answer.body));
+        let outcome = sent.map(|answer| last_resource_version(&answer.body));
         let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(Failure { code: 0, .. })));
         self.samples.add(Sample { number, is_deletion: again, began, took, outcome });
         if lost {
@@ -153,7 +153,7 @@ impl State {
         self.down_since.lock().get_or_insert(since);
         let _alone = self.probe_lock.lock().await;
         while self.down_since.lock().is_some() {
-            let version = call(Method::GET, "/version".to_owned(), String::new(), PROBE_TIMEOUT);
+            let version = json_call(Method::GET, "/version".to_owned(), String::new(), PROBE_TIMEOUT);
             match send(&self.client, &version).await {
                 Err(Failure { code: 0, .. }) => tokio::time::sleep(PROBE_INTERVAL).await,
                 Ok(_) | Err(_) => *self.down_since.lock() = None,

@@ -50,7 +50,7 @@ impl Samples {
     }
 }
 
-pub fn call(method: Method, path: String, body: String, timeout: Duration) -> Call {
+pub fn json_call(method: Method, path: String, body: String, timeout: Duration) -> Call {
     Call { method, path, body: body.into(), content_type: JSON, accept: JSON, timeout }
 }
 
@@ -64,7 +64,7 @@ pub async fn send(client: &Client, call: &Call) -> Result<Answer, Failure> {
 }
 
 /// The last revision in a piece of JSON, 0 for none.
-pub fn revision_in(text: &[u8]) -> u64 {
+pub fn last_resource_version(text: &[u8]) -> u64 {
     const NAME: &[u8] = b"\"resourceVersion\":\"";
     static FINDER: LazyLock<FinderRev<'static>> = LazyLock::new(|| FinderRev::new(NAME));
     let Some(at) = FINDER.rfind(text) else { return 0 };
@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn the_last_revision_counts() {
-        assert_eq!(revision_in(br#"{"resourceVersion":"12"} {"resourceVersion":"345","x":1}"#), 345);
-        assert_eq!(revision_in(b"{}"), 0);
-        assert_eq!(revision_in(br#"{"resourceVersion":""#), 0);
+        assert_eq!(last_resource_version(br#"{"resourceVersion":"12"} {"resourceVersion":"345","x":1}"#), 345);
+        assert_eq!(last_resource_version(b"{}"), 0);
+        assert_eq!(last_resource_version(br#"{"resourceVersion":""#), 0);
     }
 }

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::task::AbortHandle;
 
-use crate::sample::{call, send};
+use crate::sample::{json_call, send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WATCH_SECONDS: u64 = 600;
@@ -102,7 +102,7 @@ struct PageMeta<'a> {
 
 /// Whether an object has reached its desired state: a pod Ready or ended, a node Ready and schedulable, a Deployment
 /// rolled out.
-fn is_settled(kind: &str, object: &Object<'_>) -> bool {
+fn is_in_desired_state(kind: &str, object: &Object<'_>) -> bool {
     let Object { metadata, spec, status } = object;
     let ready = || status.conditions.iter().any(|each| each.kind == "Ready" && each.status == "True");
     let seen = status.observed_generation >= metadata.generation;
@@ -142,7 +142,7 @@ pub struct PodStartup {
     pub ready: Option<Instant>,
 }
 
-struct Entry {
+struct TrackedObject {
     revision: u64,
     settled: bool,
     bound: bool,
@@ -153,7 +153,7 @@ struct Entry {
     round: u32,
 }
 
-impl Entry {
+impl TrackedObject {
     /// Whether the object is in state `until`. It counts as Ready only from revision `least` on.
     fn has_reached(&self, until: TargetState, least: u64) -> bool {
         match until {
@@ -166,7 +166,7 @@ impl Entry {
 
 #[derive(Default)]
 struct TrackerState {
-    entries: HashMap<String, Entry, FixedState>,
+    entries: HashMap<String, TrackedObject, FixedState>,
     /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
     wanted: HashMap<String, u64, FixedState>,
     /// The awaited state; None until the first call of `count_missing`.
@@ -180,7 +180,7 @@ impl TrackerState {
     fn put(&mut self, kind: &str, object: &Object<'_>, now: Instant) {
         let meta = &object.metadata;
         let key = format!("{}/{}", meta.namespace, meta.name);
-        let entry = self.entries.entry_ref(key.as_str()).or_insert_with(|| Entry {
+        let entry = self.entries.entry_ref(key.as_str()).or_insert_with(|| TrackedObject {
             revision: 0,
             settled: false,
             bound: false,
@@ -190,7 +190,7 @@ impl TrackerState {
             round: 0,
         });
         entry.revision = meta.resource_version.parse().unwrap_or(0);
-        entry.settled = is_settled(kind, object);
+        entry.settled = is_in_desired_state(kind, object);
         entry.bound = !object.spec.node_name.is_empty();
         entry.round = self.round;
         if let (Some(until), Some(least)) = (self.until, self.wanted.get(key.as_str()))
@@ -217,7 +217,7 @@ impl TrackerState {
     }
 
     /// Forgets objects that were missing in the last list.
-    fn sweep(&mut self, kind: &str) {
+    fn remove_unlisted(&mut self, kind: &str) {
         let round = self.round;
         let gone: Vec<_> =
             self.entries.iter().filter(|(_, entry)| entry.round != round).map(|(key, _)| key.clone()).collect();
@@ -232,7 +232,7 @@ impl TrackerState {
 
     /// Counts the awaited objects that have not reached `until`. Only the first call scans the keys; events then update
     /// the count. Scanning 300,000 keys several times a second would take a third of a core.
-    fn missing(&mut self, until: TargetState) -> usize {
+    fn count_missing(&mut self, until: TargetState) -> usize {
         if self.until != Some(until) {
             self.until = Some(until);
             let entries = &self.entries;
@@ -270,7 +270,7 @@ impl Tracker {
     }
 
     /// Whether the first list is complete.
-    pub fn synced(&self) -> bool {
+    pub fn is_synced(&self) -> bool {
         self.known.lock().synced
     }
 
@@ -280,8 +280,8 @@ impl Tracker {
     }
 
     /// How many of the awaited objects have not reached `until` yet.
-    pub fn missing(&self, until: TargetState) -> usize {
-        self.known.lock().missing(until)
+    pub fn count_missing(&self, until: TargetState) -> usize {
+        self.known.lock().count_missing(until)
     }
 
     /// The number of objects.
@@ -290,7 +290,7 @@ impl Tracker {
     }
 
     /// Pods that are not Ready yet.
-    pub fn waiting(&self) -> Vec<PodStartup> {
+    pub fn unready_pods(&self) -> Vec<PodStartup> {
         let known = self.known.lock();
         let waiting = known.entries.iter().filter(|(_, entry)| !entry.started);
         waiting
@@ -332,13 +332,13 @@ impl Reflector {
         let mut next = String::new();
         loop {
             let path = format!("{}&limit={PAGE}{next}", self.path);
-            let answer = send(&self.client, &call(Method::GET, path, String::new(), TIMEOUT)).await.ok()?;
+            let answer = send(&self.client, &json_call(Method::GET, path, String::new(), TIMEOUT)).await.ok()?;
             let page: Page<'_> = serde_json::from_slice(&answer.body).ok()?;
             let now = Instant::now();
             let mut known = self.known.lock();
             page.items.iter().for_each(|item| known.put(&self.kind, item, now));
             if page.metadata.next.is_empty() {
-                known.sweep(&self.kind);
+                known.remove_unlisted(&self.kind);
                 return page.metadata.resource_version.parse().ok();
             }
             next = format!("&continue={}", page.metadata.next);
@@ -349,7 +349,7 @@ impl Reflector {
     async fn watch(&self, mut revision: u64) -> Option<u64> {
         let options = "watch=true&allowWatchBookmarks=true";
         let path = format!("{}&{options}&timeoutSeconds={WATCH_SECONDS}&resourceVersion={revision}", self.path);
-        let Ok(opened) = self.client.stream(&call(Method::GET, path, String::new(), TIMEOUT)).await else {
+        let Ok(opened) = self.client.stream(&json_call(Method::GET, path, String::new(), TIMEOUT)).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
             return Some(revision);
         };
@@ -413,7 +413,7 @@ mod tests {
             ("Node", tainted, false),
             ("ConfigMap", "{}", true),
         ] {
-            assert_eq!(is_settled(kind, &object(text)), wanted, "{kind} {text}");
+            assert_eq!(is_in_desired_state(kind, &object(text)), wanted, "{kind} {text}");
         }
     }
 
@@ -427,17 +427,17 @@ mod tests {
         let ready = r#""spec":{"nodeName":"x"},"status":{"conditions":[{"type":"Ready","status":"True"}]}"#;
         let want = |known: &mut TrackerState, revision| known.set_awaited([("n/a".to_owned(), revision)]);
         want(&mut known, 3);
-        assert_eq!(known.missing(TargetState::Ready), 1);
+        assert_eq!(known.count_missing(TargetState::Ready), 1);
         known.put("Pod", &object(&pod(2, ready)), now);
-        assert_eq!((known.missing(TargetState::Ready), known.starts.len()), (1, 1));
+        assert_eq!((known.count_missing(TargetState::Ready), known.starts.len()), (1, 1));
         known.put("Pod", &object(&pod(3, ready)), now);
-        assert_eq!((known.missing(TargetState::Ready), known.starts.len()), (0, 1));
+        assert_eq!((known.count_missing(TargetState::Ready), known.starts.len()), (0, 1));
         want(&mut known, 0);
-        assert_eq!(known.missing(TargetState::Bound), 0);
+        assert_eq!(known.count_missing(TargetState::Bound), 0);
         want(&mut known, 0);
-        assert_eq!(known.missing(TargetState::Gone), 1);
+        assert_eq!(known.count_missing(TargetState::Gone), 1);
         known.round += 1;
-        known.sweep("Pod");
-        assert_eq!((known.missing(TargetState::Gone), known.starts.len()), (0, 1));
+        known.remove_unlisted("Pod");
+        assert_eq!((known.count_missing(TargetState::Gone), known.starts.len()), (0, 1));
     }
 }

@@ -14,7 +14,7 @@ use knarr_client::{Client, Stream};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::Template;
-use crate::sample::{Failure, Sample, Samples, call, revision_in};
+use crate::sample::{Failure, Sample, Samples, json_call, last_resource_version};
 
 /// The duration of a watch in seconds; a random time of up to the same length is added (like in client-go's reflector).
 const WATCH_SECONDS: u64 = 300;
@@ -43,12 +43,12 @@ impl WatchStats {
     }
 
     /// The number of open watches.
-    pub fn watching(&self) -> usize {
+    pub fn open_count(&self) -> usize {
         self.watching.load(Ordering::Relaxed)
     }
 
     /// The number of received events, including bookmarks.
-    pub fn changes(&self) -> u64 {
+    pub fn event_count(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 }
@@ -110,7 +110,7 @@ impl Watch {
                 Ok(mut stream) => {
                     let (_open, began) = (OpenGuard::new(&self.figures.watching), Instant::now());
                     listener.on_open();
-                    let mut moved = pin!(self.wait_for_move());
+                    let mut moved = pin!(self.wait_for_server_switch());
                     let was_moved = loop {
                         let chunk = tokio::select! {
                             () = &mut moved => break true,
@@ -120,7 +120,7 @@ impl Watch {
                         let events = memchr::memchr_iter(b'\n', &chunk).count();
                         self.figures.changes.fetch_add(events as u64, Ordering::Relaxed);
                         let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
-                        revision = revision_in(&chunk[..complete]).max(revision);
+                        revision = last_resource_version(&chunk[..complete]).max(revision);
                         listener.on_chunk(&chunk);
                     };
                     if was_moved || began.elapsed() > LIFETIME_MIN {
@@ -137,7 +137,7 @@ impl Watch {
         }
     }
 
-    async fn wait_for_move(&self) {
+    async fn wait_for_server_switch(&self) {
         match &self.moved {
             Some(moved) => moved.notified().await,
             None => std::future::pending().await,
@@ -153,7 +153,7 @@ impl Watch {
         path.push_str("watch=true&allowWatchBookmarks=true");
         path.push_str(&format!("&timeoutSeconds={seconds}&resourceVersion={revision}"));
         let began = Instant::now();
-        let opened = match self.client.stream(&call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await {
+        let opened = match self.client.stream(&json_call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(answer)) => Err(Failure { code: answer.code, body: answer.body }),
             Err(error) => Err(Failure { code: 0, body: error.to_string().into() }),

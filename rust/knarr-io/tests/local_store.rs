@@ -73,7 +73,7 @@ fn all_is_there_after_reopening_across_segments_and_snapshots() {
         while store.stats().snapshots == 0 {
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert_eq!(store.digest(), store.audit());
+        assert_eq!(store.digest(), store.recompute_digest());
         (dump(&store), store.revision(KeySpace::Cluster), store.digest())
     };
     assert_eq!((before.len(), revision), (100, Revision(2_001)));
@@ -81,7 +81,7 @@ fn all_is_there_after_reopening_across_segments_and_snapshots() {
     assert_eq!(dump(&store), before);
     assert_eq!(store.revision(KeySpace::Cluster), revision);
     assert_ne!(store.digest(), digest, "the new term's entry counts as applied");
-    assert_eq!(store.digest(), store.audit());
+    assert_eq!(store.digest(), store.recompute_digest());
     // The history survives a restart: a watch resumes from a revision before it.
     let history = store.history(KeySpace::Cluster, Revision(2)).unwrap();
     assert_eq!(history.len(), 2_000);

@@ -279,7 +279,7 @@ async fn a_saved_snapshot_and_a_lone_survivor_begin_anew() {
     let store = LocalStore::open(&survivor, Options::default()).unwrap();
     assert!(store.standing().alone);
     store.txn(put(SPACE, "a", "1")).await.unwrap();
-    assert_eq!((keys(&store), store.digest()), (101, store.audit()));
+    assert_eq!((keys(&store), store.digest()), (101, store.recompute_digest()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -70,7 +70,7 @@ impl Master {
     }
 
     async fn create(&self, plural: &str, namespace: &str, body: &str) {
-        let kind = self.machinery.registry().stored("", plural).expect("a kind").clone();
+        let kind = self.machinery.registry().find_storage_version("", plural).expect("a kind").clone();
         let answer = self.machinery.handle(Request {
             verb: Verb::Create,
             kind,

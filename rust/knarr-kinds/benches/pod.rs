@@ -23,7 +23,7 @@ fn main() {
         let start = Instant::now();
         for body in bodies {
             let mut pod = kind.decode(body).unwrap().value;
-            kind.default(&mut pod);
+            kind.apply_defaults(&mut pod);
             kind.prepare_create(&mut pod);
             assert!(kind.validate_create(&pod).is_empty());
         }

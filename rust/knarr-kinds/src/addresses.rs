@@ -10,19 +10,19 @@ use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(warn_about_cidr))], ..Natives::NONE };
 
-const OBSOLETE: &str = "will be considered invalid in a future Kubernetes release";
+const DEPRECATION_NOTICE: &str = "will be considered invalid in a future Kubernetes release";
 
 /// Whether all parsers read the address the same way: it has no leading zeros and is not IPv4-mapped IPv6.
-pub fn is_standard(text: &str) -> bool {
+pub fn is_unambiguous_ip(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok_and(|address| address == address.to_canonical())
 }
 
 pub fn warn_about_ip(text: &str, path: &Path<'_>, lines: &mut Vec<FieldError>) {
     let canonical = formats::parse_ip_sloppy(text).map(formats::canonical_ip);
     let Some(canonical) = canonical.filter(|canonical| canonical != text) else { return };
-    let words = match is_standard(text) {
+    let words = match is_unambiguous_ip(text) {
         true => format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})"),
-        false => format!("non-standard IP address {text:?} {OBSOLETE}: use {canonical:?}"),
+        false => format!("non-standard IP address {text:?} {DEPRECATION_NOTICE}: use {canonical:?}"),
     };
     lines.push(FieldError::invalid(path.text(), Value::Null, words));
 }
@@ -46,8 +46,8 @@ fn warn_about_cidr(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
             "CIDR value {text:?} is ambiguous in this context (should be {network:?} or \"{address}/{bits}\"?)"
         ));
     }
-    if !is_standard(given) || length != prefix.to_string() {
-        say(format!("non-standard CIDR value {text:?} {OBSOLETE}: use {network:?}"));
+    if !is_unambiguous_ip(given) || length != prefix.to_string() {
+        say(format!("non-standard CIDR value {text:?} {DEPRECATION_NOTICE}: use {network:?}"));
     } else if first == address && network != text {
         say(format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"));
     }

@@ -17,7 +17,7 @@ use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats, metadata};
 use knarr_value::Value;
 
-use crate::match_conditions::{check, compile, to_field_error};
+use crate::match_conditions::{to_field_error, validate_expression, validate_match_conditions};
 use crate::{go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
@@ -51,18 +51,18 @@ fn validate_param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     } else if version.contains('/') {
         errors.push(FieldError::invalid(path, api_version, format!("unexpected GroupVersion string: {api_version}")));
     } else {
-        let wrong = formats::dns1123_subdomain(group);
+        let wrong = formats::validate_dns1123_subdomain(group);
         if !group.is_empty() && !wrong.is_empty() {
             errors.push(FieldError::invalid(path.as_str(), group, wrong.join(",")));
         }
-        let wrong = formats::dns1035_label(version);
+        let wrong = formats::validate_dns1035_label(version);
         if version.is_empty() {
             errors.push(FieldError::invalid(path, api_version, "version must be specified"));
         } else if !wrong.is_empty() {
             errors.push(FieldError::invalid(path, version, wrong.join(",")));
         }
     }
-    let wrong = formats::dns1035_label(&kind.to_lowercase());
+    let wrong = formats::validate_dns1035_label(&kind.to_lowercase());
     if kind.is_empty() {
         errors.push(FieldError::required(scope.path.child("kind"), ""));
     } else if !wrong.is_empty() {
@@ -83,7 +83,12 @@ fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         |name: &str| old.is_some_and(|old| semantic_eq(field_or_null(old, name), field_or_null(spec, name)));
     let plain = Environment::new(!field_or_null(spec, "paramKind").is_null());
     if !(unchanged("paramKind") && unchanged("matchConditions")) {
-        check(field_or_null(spec, "matchConditions"), &plain, &path.field("matchConditions"), errors);
+        validate_match_conditions(
+            field_or_null(spec, "matchConditions"),
+            &plain,
+            &path.field("matchConditions"),
+            errors,
+        );
     }
     let (mut environment, mut variables) = (plain, Variables::default());
     let declared = list(spec, "variables");
@@ -146,12 +151,12 @@ fn check_validation(one: &Value, environment: &Environment, path: &Path<'_>, err
     if source.trim().is_empty() {
         errors.push(FieldError::required(path.child("expression"), "expression is not specified"));
     } else {
-        compile(source, environment, &[Type::Bool], path.child("expression"), errors);
+        validate_expression(source, environment, &[Type::Bool], path.child("expression"), errors);
     }
     if !computed.trim().is_empty() {
         // Message expressions cannot use the authorizer.
         let environment = environment.without_authorizer();
-        compile(computed, &environment, &[Type::Str], path.child("messageExpression"), errors);
+        validate_expression(computed, &environment, &[Type::Str], path.child("messageExpression"), errors);
     } else if !computed.is_empty() {
         errors.push(FieldError::invalid(path.child("messageExpression"), computed, EMPTY));
     }
@@ -178,7 +183,7 @@ fn validate_audit_annotation(
         errors.push(FieldError::invalid(path.child("key"), key, "requires metadata.name be non-empty"));
     } else {
         let whole = format!("{policy}/{key}");
-        for why in formats::qualified_name(&whole) {
+        for why in formats::validate_qualified_name(&whole) {
             errors.push(FieldError::invalid(path.child("key"), whole.as_str(), why));
         }
     }
@@ -197,7 +202,7 @@ fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.text("name"), scope.path);
     let selected = !scope.get("selector").is_null();
     let exclusive = "name and selector are mutually exclusive";
-    for why in formats::path_segment(name) {
+    for why in formats::validate_path_segment(name) {
         errors.push(FieldError::invalid(path.child("name"), name, why));
     }
     if !name.is_empty() && selected {

@@ -32,11 +32,11 @@ fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if domain.len() > DOMAIN_BYTES_MAX {
         errors.push(FieldError::too_long(scope.path.text(), DOMAIN_BYTES_MAX));
     }
-    errors.extend(first_bad_label(domain, formats::dns1123_label));
+    errors.extend(first_bad_label(domain, formats::validate_dns1123_label));
     if !domain.contains('.') {
         errors.push(invalid(domain, "should be a domain with at least two segments separated by dots"));
     }
-    errors.extend(first_bad_label(path, formats::dns1123_subdomain));
+    errors.extend(first_bad_label(path, formats::validate_dns1123_subdomain));
     if name.len() > SIGNER_BYTES_MAX {
         errors.push(FieldError::too_long(scope.path.text(), SIGNER_BYTES_MAX));
     }

@@ -103,7 +103,9 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks that the name is `storage` or a driver's own resource, and returns whether it is valid.
 fn validate_resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
-    errors.extend(formats::qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)));
+    errors.extend(
+        formats::validate_qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)),
+    );
     if errors.len() == before && name != "storage" && (!name.contains('/') || name.contains("kubernetes.io/")) {
         errors.push(FieldError::not_supported(path.text(), name, &["storage"]));
     }

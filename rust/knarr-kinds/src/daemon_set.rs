@@ -6,8 +6,8 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::Value;
 
-use crate::sort;
-use crate::workload::{number, validate_percent_bounds};
+use crate::sort_map_keys;
+use crate::workload::{int_or_percent_value, validate_percent_bounds};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("daemonSetRollingUpdate", Rule::Plain(validate_rolling_update))],
@@ -22,7 +22,7 @@ const GENERATION: &str = "deprecated.daemonset.template.generation";
 fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_percent_bounds(scope, &["maxUnavailable", "maxSurge"], errors);
     let surge = scope.get("maxSurge");
-    match (number(scope.get("maxUnavailable")) != 0, number(surge) != 0) {
+    match (int_or_percent_value(scope.get("maxUnavailable")) != 0, int_or_percent_value(surge) != 0) {
         (true, true) => {
             let detail = "may not be set when maxUnavailable is non-zero";
             errors.push(FieldError::invalid(scope.path.child("maxSurge"), surge.clone(), detail));
@@ -48,6 +48,6 @@ fn update_template_generation(set: &mut Value, old: Option<&Value>) {
     };
     set.set_path(&["metadata", "annotations", GENERATION], generation.to_string());
     if let Some(annotations) = set.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) {
-        sort(annotations);
+        sort_map_keys(annotations);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::rules::scope::Frame;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
@@ -16,14 +16,14 @@ use crate::{go_struct, list, text};
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("deviceRequestRef", Rule::Plain(validate_request_reference)),
-        ("deviceAttributeName", Rule::With(|given| with(given, validate_attribute_name))),
+        ("deviceAttributeName", Rule::With(|given| rule_with_args(given, validate_attribute_name))),
         ("deviceParameters", Rule::Plain(validate_parameters)),
         ("deviceAttributes", Rule::Plain(validate_attributes)),
         ("devicePool", Rule::Plain(validate_pool_name)),
         ("sliceNodes", Rule::Plain(validate_slice_nodes)),
         ("allocatedDevices", Rule::Plain(validate_allocated_devices)),
     ],
-    steps: &[("disabledDeviceFields", drop_disabled)],
+    steps: &[("disabledDeviceFields", drop_disabled_fields)],
     cells: &[("resourceclaim.state", state_cell)],
     ..Natives::NONE
 };
@@ -34,35 +34,35 @@ const ID_MAX: usize = 32;
 const VALUE_MAX: usize = 64;
 
 /// Drops fields whose features are off in Kubernetes 1.34, wherever they are.
-fn drop_disabled(object: &mut Value, _: Option<&Value>) {
+fn drop_disabled_fields(object: &mut Value, _: Option<&Value>) {
     for device in list_at_mut(object, &["spec", "devices"]) {
         for field in ["taints", "consumesCounters", "nodeName", "nodeSelector", "allNodes", "allowMultipleAllocations"]
         {
-            remove(device, field);
+            remove_field(device, field);
         }
         for field in ["bindingConditions", "bindingFailureConditions", "bindsToNode"] {
-            remove(device, field);
+            remove_field(device, field);
         }
         for (_, capacity) in
             device.get_mut("capacity").and_then(Value::as_map_mut).into_iter().flat_map(|m| m.iter_mut())
         {
-            remove(capacity, "requestPolicy");
+            remove_field(capacity, "requestPolicy");
         }
     }
     for requests in [&["spec", "devices", "requests"][..], &["spec", "spec", "devices", "requests"]] {
         for request in list_at_mut(object, requests) {
             if let Some(exactly) = request.get_mut("exactly") {
-                remove(exactly, "capacity");
+                remove_field(exactly, "capacity");
             }
-            list_at_mut(request, &["firstAvailable"]).iter_mut().for_each(|one| remove(one, "capacity"));
+            list_at_mut(request, &["firstAvailable"]).iter_mut().for_each(|one| remove_field(one, "capacity"));
         }
     }
     for result in list_at_mut(object, &["status", "allocation", "devices", "results"]) {
         for field in ["shareID", "consumedCapacity", "bindingConditions", "bindingFailureConditions"] {
-            remove(result, field);
+            remove_field(result, field);
         }
     }
-    list_at_mut(object, &["status", "devices"]).iter_mut().for_each(|device| remove(device, "shareID"));
+    list_at_mut(object, &["status", "devices"]).iter_mut().for_each(|device| remove_field(device, "shareID"));
     object.remove_path(&["status", "allocation", "allocationTimestamp"]);
     for field in ["extendedResourceName", "sharedCounters", "perDeviceNodeSelection"] {
         object.remove_path(&["spec", field]);
@@ -73,7 +73,7 @@ fn list_at_mut<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
     value.path_mut(path).and_then(Value::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
-fn remove(value: &mut Value, field: &str) {
+fn remove_field(value: &mut Value, field: &str) {
     if let Some(map) = value.as_map_mut() {
         map.remove(field);
     }
@@ -101,7 +101,7 @@ fn validate_request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return errors.push(FieldError::invalid(path, name, detail));
     }
     for part in &parts {
-        let messages = formats::dns1123_label(part);
+        let messages = formats::validate_dns1123_label(part);
         errors.extend(messages.into_iter().map(|message| FieldError::invalid(path.clone(), *part, message)));
     }
     let known = find_request(scope, parts[0]).is_some_and(|request| {
@@ -115,14 +115,14 @@ fn validate_request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct AttributeName {
+struct AttributeNameOptions {
     /// The name requires a domain.
     #[serde(default)]
     full: bool,
 }
 
 /// Validates the name of a device attribute or capacity: `model`, `gpu.example.com/model`.
-fn validate_attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_attribute_name(given: &AttributeNameOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     if name.is_empty() {
         return errors.push(FieldError::required(path(), "name required"));
@@ -150,7 +150,8 @@ fn validate_attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mu
     if id.len() > ID_MAX {
         errors.push(FieldError::too_long(path(), ID_MAX));
     }
-    errors.extend(formats::c_identifier(id).into_iter().map(|message| FieldError::invalid(path(), id, message)));
+    errors
+        .extend(formats::validate_c_identifier(id).into_iter().map(|message| FieldError::invalid(path(), id, message)));
 }
 
 /// Checks that a pool name consists of DNS subdomains separated by slashes.
@@ -163,7 +164,7 @@ fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::too_long(path(), 253));
     }
     for part in name.split('/') {
-        let messages = formats::dns1123_subdomain(part);
+        let messages = formats::validate_dns1123_subdomain(part);
         errors.extend(messages.into_iter().map(|message| FieldError::invalid(path(), part, message)));
     }
 }

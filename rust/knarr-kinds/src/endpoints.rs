@@ -93,7 +93,7 @@ fn validate_fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
         return;
     }
     let name = text.strip_suffix('.').unwrap_or(text);
-    let messages = formats::dns1123_subdomain(name);
+    let messages = formats::validate_dns1123_subdomain(name);
     if !messages.is_empty() {
         errors.push(FieldError::invalid(path, text, messages.join(",")));
     } else if name.split('.').count() < 2 {

@@ -34,13 +34,13 @@ const EVENTS: FieldNames = FieldNames { object: "regarding", controller: "report
 
 /// Checks an Event of core v1.
 fn validate_legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    check(scope, &CORE, errors);
+    validate_common_fields(scope, &CORE, errors);
 }
 
-fn check(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
+fn validate_common_fields(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
     // An Event's name may be any valid URL path segment.
     let name = scope.value.str_at(&["metadata", "name"]);
-    for message in formats::path_segment(name) {
+    for message in formats::validate_path_segment(name) {
         errors.push(FieldError::invalid(scope.path.field("metadata").child("name"), name, message));
     }
     let namespace = scope.value.str_at(&["metadata", "namespace"]);
@@ -61,7 +61,7 @@ fn check(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
         if controller.is_empty() {
             errors.push(FieldError::required(scope.path.child(names.controller), ""));
         }
-        for message in formats::qualified_name(controller) {
+        for message in formats::validate_qualified_name(controller) {
             errors.push(FieldError::invalid(scope.path.child(names.controller), controller, message));
         }
         for (field, max) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {
@@ -78,14 +78,14 @@ fn check(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::invalid(scope.path.child("message"), "", "can have at most 1024 characters"));
         }
     }
-    for message in formats::dns1123_subdomain(namespace) {
+    for message in formats::validate_dns1123_subdomain(namespace) {
         errors.push(FieldError::invalid(scope.path.child("namespace"), namespace, message));
     }
 }
 
 /// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
 fn validate_strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    check(scope, &EVENTS, errors);
+    validate_common_fields(scope, &EVENTS, errors);
     let unset = |field: &str, path: &str, errors: &mut Vec<FieldError>| {
         if !is_unset(scope.get(field)) && !scope.get(field).is_zero() {
             errors.push(FieldError::invalid(scope.path.child(path), "", "needs to be unset"));

@@ -75,7 +75,7 @@ fn validate_resource_rule(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldErr
         let place = at.field("namespaces");
         for (index, namespace) in list(rule, "namespaces").iter().enumerate() {
             let name = namespace.as_str().unwrap_or("");
-            for message in formats::dns1123_label(name) {
+            for message in formats::validate_dns1123_label(name) {
                 let detail = format!("each member of this list must be '*' or a DNS-1123 label; {message}");
                 errors.push(FieldError::invalid(place.index(index).text(), name, detail));
             }

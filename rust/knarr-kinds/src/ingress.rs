@@ -74,7 +74,7 @@ fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>
         let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
         return errors.push(FieldError::invalid(place, given, detail));
     };
-    for message in formats::dns1123_subdomain(domain) {
+    for message in formats::validate_dns1123_subdomain(domain) {
         errors.push(FieldError::invalid(place.clone(), domain, message));
     }
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || br"/-._~%!$&'()*+,;=:".contains(&b)) {

@@ -134,7 +134,7 @@ fn index_by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v 
 }
 
 /// Sorts a map's entries by key, like Go writes them.
-fn sort(map: &mut Map) {
+fn sort_map_keys(map: &mut Map) {
     let mut entries: Vec<(Str, Value)> = std::mem::take(map).into_iter().collect();
     entries.sort_by(|(a, _), (b, _)| a.cmp(b));
     *map = entries.into_iter().collect();

@@ -13,7 +13,7 @@ use knarr_value::{Map, Quantity, Str, Value};
 use serde::Deserialize;
 
 use crate::pod::{allows_overcommit, validate_container_resource_name, validate_resource_name};
-use crate::{build_plugin, list, sort, text};
+use crate::{build_plugin, list, sort_map_keys, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("limitRange", Rule::Plain(validate_limits))],
@@ -26,13 +26,13 @@ const RANGES: &str = "limitranges";
 /// The annotation on a pod that lists the values set by this plugin.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
-fn quantity(value: &Value) -> Option<Quantity> {
+fn parse_quantity(value: &Value) -> Option<Quantity> {
     value.as_str().and_then(|text| Quantity::parse(text).ok())
 }
 
-fn entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&'v Str, Quantity)> {
+fn quantity_entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&'v Str, Quantity)> {
     let map = item.get(field).and_then(Value::as_map).into_iter().flatten();
-    map.filter_map(|(name, value)| Some((name, quantity(value)?)))
+    map.filter_map(|(name, value)| Some((name, parse_quantity(value)?)))
 }
 
 /// Fills in a LimitRange item of type Container. The default limit falls back to the maximum, and the default request
@@ -49,7 +49,7 @@ fn default_container_limits(item: &mut Value) {
                 target.insert(name, value);
             }
         }
-        sort(target);
+        sort_map_keys(target);
     }
 }
 
@@ -68,12 +68,12 @@ fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
             let path = place.field(field);
             if kind == "Pod" && field.starts_with("default") {
-                if entries(item, field).next().is_some() {
+                if quantity_entries(item, field).next().is_some() {
                     errors.push(FieldError::forbidden(path.text(), "may not be specified when `type` is 'Pod'"));
                 }
                 continue;
             }
-            for (name, _) in entries(item, field) {
+            for (name, _) in quantity_entries(item, field) {
                 let path = path.key(name).text();
                 match kind {
                     "Pod" | "Container" => validate_container_resource_name(name, &path, errors),
@@ -82,7 +82,7 @@ fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 names.insert(name);
             }
         }
-        let has_storage = |field: &str| entries(item, field).any(|(name, _)| name == "storage");
+        let has_storage = |field: &str| quantity_entries(item, field).any(|(name, _)| name == "storage");
         if kind == "PersistentVolumeClaim" && !has_storage("min") && !has_storage("max") {
             let detail = "either minimum or maximum storage value is required, but neither was provided";
             errors.push(FieldError::required(place.child("limits"), detail));
@@ -94,7 +94,7 @@ fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 fn validate_type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
-    let messages = formats::qualified_name(name);
+    let messages = formats::validate_qualified_name(name);
     if messages.is_empty() && !name.contains('/') && !matches!(name, "Pod" | "Container" | "PersistentVolumeClaim") {
         errors.push(FieldError::invalid(path, name, "must be a standard limit type or fully qualified"));
     }
@@ -103,7 +103,7 @@ fn validate_type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
 
 /// Checks that the minimum, maximum, defaults and ratio of one resource are consistent.
 fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let of = |field: &str| item.get(field).and_then(|map| map.get(name)).and_then(quantity);
+    let of = |field: &str| item.get(field).and_then(|map| map.get(name)).and_then(parse_quantity);
     let (least, most, ratio) = (of("min"), of("max"), of("maxLimitRequestRatio"));
     let (limit, request) = (of("default"), of("defaultRequest"));
     let mut fail = |field: &str, shown: Quantity, detail: String| {
@@ -158,7 +158,7 @@ fn ratio_of(a: &Quantity, b: &Quantity) -> f64 {
 struct LimitRanger {}
 
 /// Whether the request creates or resizes a pod, or writes a claim.
-fn applies(request: &AdmissionRequest<'_>) -> bool {
+fn applies_to_request(request: &AdmissionRequest<'_>) -> bool {
     let dying =
         request.old.is_some_and(|old| old.path(&["metadata", "deletionTimestamp"]).is_some_and(|v| !v.is_null()));
     !dying
@@ -172,26 +172,26 @@ fn applies(request: &AdmissionRequest<'_>) -> bool {
 
 impl Plugin for LimitRanger {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<Read>) {
-        if matches!(pass, Pass::Mutate | Pass::Validate) && applies(request) {
+        if matches!(pass, Pass::Mutate | Pass::Validate) && applies_to_request(request) {
             reads.push(Read::new("", RANGES, request.namespace, ""));
         }
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if request.resource == "pods" && applies(request) {
+        if request.resource == "pods" && applies_to_request(request) {
             find_objects(reads, RANGES).for_each(|range| apply_defaults(range, pod));
         }
         Ok(())
     }
 
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !applies(request) {
+        if !applies_to_request(request) {
             return Ok(());
         }
         for range in find_objects(reads, RANGES) {
             let mut wrong = Vec::new();
-            for item in items(range) {
-                check(request.resource, item, object, &mut wrong);
+            for item in limit_items(range) {
+                check_limit_item(request.resource, item, object, &mut wrong);
             }
             let mut seen = BTreeSet::new();
             wrong.retain(|line| seen.insert(line.clone()));
@@ -205,7 +205,7 @@ impl Plugin for LimitRanger {
     }
 }
 
-fn items(range: &Value) -> &[Value] {
+fn limit_items(range: &Value) -> &[Value] {
     range.path(&["spec", "limits"]).and_then(Value::as_list).unwrap_or(&[])
 }
 
@@ -216,11 +216,11 @@ fn apply_defaults(range: &Value, pod: &mut Value) {
         for container in containers.into_iter().flatten() {
             let name = text(container, "name").to_owned();
             for (which, from, word) in [("requests", "defaultRequest", "request"), ("limits", "default", "limit")] {
-                let names = items(range)
+                let names = limit_items(range)
                     .iter()
                     .filter(|item| text(item, "type") == "Container")
                     .filter_map(|item| item.get(from)?.as_map())
-                    .flat_map(|defaults| add_missing(container, which, defaults))
+                    .flat_map(|defaults| add_missing_resources(container, which, defaults))
                     .collect::<BTreeSet<_>>();
                 if !names.is_empty() {
                     let names: Vec<&str> = names.iter().map(Str::as_str).collect();
@@ -232,12 +232,12 @@ fn apply_defaults(range: &Value, pod: &mut Value) {
     if !given.is_empty() {
         let annotations = pod.make_map().entry("metadata").make_map().entry("annotations").make_map();
         annotations.insert(ANNOTATION, format!("LimitRanger plugin set: {}", given.join("; ")));
-        sort(annotations);
+        sort_map_keys(annotations);
     }
 }
 
 /// Adds the missing resources of a container; returns their names.
-fn add_missing(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
+fn add_missing_resources(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
     let resources = container.make_map().entry("resources").make_map();
     let has = |name: &str| resources.get(which).is_some_and(|amounts| amounts.get(name).is_some());
     let missing: Vec<(Str, Value)> =
@@ -250,7 +250,7 @@ fn add_missing(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
     for (name, value) in missing {
         amounts.insert(name, value);
     }
-    sort(amounts);
+    sort_map_keys(amounts);
     names
 }
 
@@ -284,7 +284,7 @@ fn pod_requirements(spec: &Value) -> Requirements {
     Requirements { requests: total("requests"), limits: total("limits") }
 }
 
-fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) {
+fn check_limit_item(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) {
     let spec = object.get("spec").unwrap_or(&NULL);
     match (resource, text(item, "type")) {
         ("pods", "Container") => {
@@ -295,10 +295,10 @@ fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) 
         ("pods", "Pod") => check_bounds(item, "Pod", &pod_requirements(spec), wrong),
         ("persistentvolumeclaims", kind @ "PersistentVolumeClaim") => {
             let claim = Requirements { requests: quantities_of(spec, "requests"), limits: Quantities::default() };
-            for (name, least) in entries(item, "min") {
+            for (name, least) in quantity_entries(item, "min") {
                 wrong.extend(check_min(kind, name, &least, &claim));
             }
-            for (name, most) in entries(item, "max") {
+            for (name, most) in quantity_entries(item, "max") {
                 let shown = most.canonical();
                 match claim.requests.0.get(name) {
                     None => {
@@ -317,13 +317,13 @@ fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) 
 }
 
 fn check_bounds(item: &Value, kind: &str, asked: &Requirements, wrong: &mut Vec<String>) {
-    for (name, least) in entries(item, "min") {
+    for (name, least) in quantity_entries(item, "min") {
         wrong.extend(check_min(kind, name, &least, asked));
     }
-    for (name, most) in entries(item, "max") {
+    for (name, most) in quantity_entries(item, "max") {
         wrong.extend(check_max(kind, name, &most, asked));
     }
-    for (name, ratio) in entries(item, "maxLimitRequestRatio") {
+    for (name, ratio) in quantity_entries(item, "maxLimitRequestRatio") {
         wrong.extend(check_ratio(kind, name, &ratio, asked));
     }
 }

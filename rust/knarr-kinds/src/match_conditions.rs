@@ -21,11 +21,16 @@ const CONDITIONS_MAX: usize = 64;
 /// Validates a webhook's conditions, unless an update leaves them unchanged.
 fn validate_webhook_conditions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old != Some(scope.value) {
-        check(scope.value, &Environment::new(false), scope.path, errors);
+        validate_match_conditions(scope.value, &Environment::new(false), scope.path, errors);
     }
 }
 
-pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_match_conditions(
+    conditions: &Value,
+    environment: &Environment,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let conditions = conditions.as_list().unwrap_or_default();
     if conditions.len() > CONDITIONS_MAX {
         errors.push(FieldError::too_many(path.text(), conditions.len(), CONDITIONS_MAX));
@@ -37,13 +42,13 @@ pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, err
         if expression.is_empty() {
             errors.push(FieldError::required(here.child("expression"), ""));
         } else {
-            compile(expression, environment, &[Type::Bool], here.child("expression"), errors);
+            validate_expression(expression, environment, &[Type::Bool], here.child("expression"), errors);
         }
         if name.is_empty() {
             errors.push(FieldError::required(here.child("name"), ""));
             continue;
         }
-        for why in formats::qualified_name(name) {
+        for why in formats::validate_qualified_name(name) {
             errors.push(FieldError::invalid(here.child("name"), name, why));
         }
         if !names.insert(name) {
@@ -53,7 +58,13 @@ pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, err
 }
 
 /// Compiles an expression and reports its errors.
-pub fn compile(source: &str, environment: &Environment, wanted: &[Type], path: String, errors: &mut Vec<FieldError>) {
+pub fn validate_expression(
+    source: &str,
+    environment: &Environment,
+    wanted: &[Type],
+    path: String,
+    errors: &mut Vec<FieldError>,
+) {
     errors.extend(environment.compile(source, wanted).err().map(|error| to_field_error(source, &error, path)));
 }
 

@@ -3,17 +3,17 @@
 
 use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, not_found};
 use knarr_schema::behavior::{Behavior, DeleteAction, Deletion};
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::metadata::{self, FOREGROUND, ORPHAN};
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 use serde::Deserialize;
 
-use crate::{build_behavior, build_plugin, sort};
+use crate::{build_behavior, build_plugin, sort_map_keys};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("finalizers", Rule::With(|given| with(given, validate_finalizers)))],
+    rules: &[("finalizers", Rule::With(|given| rule_with_args(given, validate_finalizers)))],
     defaults: &[("namespaceLabel", set_name_label)],
     steps: &[("namespaceFinalizer", add_finalizer)],
     plugins: &[("NamespaceLifecycle", build_plugin::<NamespaceLifecycle>)],
@@ -35,7 +35,7 @@ fn validate_finalizers(given: &FinalizerOptions, scope: &Scope<'_>, errors: &mut
     for (index, name) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let name = name.as_str().unwrap_or("");
         let path = if given.each { scope.path.index(index).text() } else { scope.path.text() };
-        for message in formats::qualified_name(name) {
+        for message in formats::validate_qualified_name(name) {
             errors.push(FieldError::invalid(path.as_str(), name, message));
         }
         let standard = matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
@@ -54,7 +54,7 @@ fn set_name_label(namespace: &mut Value) {
     }
     namespace.set_path(&["metadata", "labels", "kubernetes.io/metadata.name"], name.as_str());
     if let Some(labels) = namespace.path_mut(&["metadata", "labels"]).and_then(Value::as_map_mut) {
-        sort(labels);
+        sort_map_keys(labels);
     }
 }
 

@@ -102,9 +102,9 @@ fn warn_about_cidrs(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
             for (j, peer) in list(rule, peers).iter().enumerate() {
                 let Some(block) = peer.get("ipBlock") else { continue };
                 let place = format!("spec.{direction}[{i}].{peers}[{j}].ipBlock");
-                warn(&format!("{place}.cidr"), text(block, "cidr"), lines);
+                warn_about_cidr(&format!("{place}.cidr"), text(block, "cidr"), lines);
                 for (k, except) in list(block, "except").iter().enumerate() {
-                    warn(&format!("{place}.except[{k}]"), except.as_str().unwrap_or(""), lines);
+                    warn_about_cidr(&format!("{place}.except[{k}]"), except.as_str().unwrap_or(""), lines);
                 }
             }
         }
@@ -115,7 +115,7 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-fn warn(place: &str, given: &str, lines: &mut Vec<FieldError>) {
+fn warn_about_cidr(place: &str, given: &str, lines: &mut Vec<FieldError>) {
     let Some(network) = Network::parse(given) else { return };
     let size = if network.address.is_ipv4() { 32 } else { 128 };
     let usual = format!("{}/{}", formats::canonical_ip(network.network_address()), network.bits);

@@ -26,14 +26,14 @@ fn is_default(class: &Value) -> bool {
     class.get("globalDefault").and_then(Value::as_bool) == Some(true)
 }
 
-fn value(class: &Value) -> i64 {
+fn priority_value(class: &Value) -> i64 {
     class.get("value").and_then(Value::as_i64).unwrap_or(0)
 }
 
 /// The default class. There should be only one. If an older version allowed several, the one with the lowest value is
 /// used, as in Kubernetes.
 fn default_class<'r>(reads: Reads<'r>) -> Option<&'r Value> {
-    find_objects(reads, CLASSES).filter(|class| is_default(class)).min_by_key(|class| value(class))
+    find_objects(reads, CLASSES).filter(|class| is_default(class)).min_by_key(|class| priority_value(class))
 }
 
 impl Plugin for Priority {
@@ -98,7 +98,7 @@ fn admit_new_pod(request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'
     if class.is_none() && !name.is_empty() {
         return Err(request.forbidden(pod, format!("no PriorityClass with name {name} was found")));
     }
-    let priority = class.map_or(0, value);
+    let priority = class.map_or(0, priority_value);
     let policy = match class.map_or("", |class| class.str_at(&["preemptionPolicy"])) {
         "" => PREEMPT_LOWER,
         policy => policy,

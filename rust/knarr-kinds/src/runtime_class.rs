@@ -12,14 +12,14 @@ use knarr_schema::{FieldError, Natives};
 use knarr_value::{Map, Quantity, Value};
 use serde::Deserialize;
 
-use crate::pod::{check_limits, deprecated_label};
-use crate::{build_plugin, go_struct, sort, text};
+use crate::pod::{check_limits, deprecated_label_warning};
+use crate::{build_plugin, go_struct, sort_map_keys, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("podOverhead", Rule::Plain(validate_overhead)),
         ("classTolerations", Rule::Plain(validate_tolerations)),
-        ("nodeLabelWarnings", Rule::Plain(warn_about_label)),
+        ("nodeLabelWarnings", Rule::Plain(warn_about_deprecated_labels)),
     ],
     plugins: &[("RuntimeClass", build_plugin::<RuntimeClass>)],
     ..Natives::NONE
@@ -55,9 +55,9 @@ fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn warn_about_label(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_deprecated_labels(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             lines.push(FieldError::invalid(scope.path.text(), &key[..], words));
         }
     }
@@ -69,20 +69,20 @@ struct RuntimeClass {}
 
 const CLASSES: &str = "runtimeclasses";
 
-fn applies(request: &AdmissionRequest<'_>) -> bool {
+fn is_pod_creation(request: &AdmissionRequest<'_>) -> bool {
     request.operation == Operation::Create && request.subresource.is_empty()
 }
 
 impl Plugin for RuntimeClass {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
         let name = pod.str_at(&["spec", "runtimeClassName"]);
-        if pass == Pass::Mutate && applies(request) && !name.is_empty() {
+        if pass == Pass::Mutate && is_pod_creation(request) && !name.is_empty() {
             reads.push(Read::new("node.k8s.io", CLASSES, "", name));
         }
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !applies(request) {
+        if !is_pod_creation(request) {
             return Ok(());
         }
         let name = pod.str_at(&["spec", "runtimeClassName"]).to_owned();
@@ -97,19 +97,19 @@ impl Plugin for RuntimeClass {
     }
 }
 
-fn amounts<'v>(value: &'v Value, path: &[&str]) -> Option<&'v Map> {
+fn non_empty_map_at<'v>(value: &'v Value, path: &[&str]) -> Option<&'v Map> {
     value.path(path).and_then(Value::as_map).filter(|map| !map.is_empty())
 }
 
 fn add_overhead(class: &Value, pod: &mut Value) -> Result<(), String> {
-    let given = amounts(pod, &["spec", "overhead"]);
+    let given = non_empty_map_at(pod, &["spec", "overhead"]);
     if class.get("overhead").is_none_or(Value::is_null) {
         return match given {
             Some(_) => Err("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead".into()),
             None => Ok(()),
         };
     }
-    let fixed = amounts(class, &["overhead", "podFixed"]);
+    let fixed = non_empty_map_at(class, &["overhead", "podFixed"]);
     if given.is_some_and(|given| fixed.is_none_or(|fixed| !same_amounts(given, fixed))) {
         return Err("pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".into());
     }
@@ -126,8 +126,8 @@ fn same_amounts(a: &Map, b: &Map) -> bool {
 
 fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
     let Some(scheduling) = class.get("scheduling").filter(|value| !value.is_null()) else { return Ok(()) };
-    if let Some(wanted) = amounts(scheduling, &["nodeSelector"]) {
-        let mut selector = amounts(pod, &["spec", "nodeSelector"]).cloned().unwrap_or_default();
+    if let Some(wanted) = non_empty_map_at(scheduling, &["nodeSelector"]) {
+        let mut selector = non_empty_map_at(pod, &["spec", "nodeSelector"]).cloned().unwrap_or_default();
         for (key, value) in wanted.iter() {
             match selector.get(key) {
                 Some(other) if other != value => {
@@ -139,7 +139,7 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
                 _ => selector.insert(key.clone(), value.clone()),
             };
         }
-        sort(&mut selector);
+        sort_map_keys(&mut selector);
         pod.set_path(&["spec", "nodeSelector"], Value::Map(selector));
     }
     let list = |value: &Value, path: &[&str]| value.path(path).and_then(Value::as_list).unwrap_or(&[]).to_vec();
@@ -165,14 +165,15 @@ fn merge_tolerations(all: Vec<Value>) -> Vec<Value> {
         // Only a toleration with the same key and value, or with a wildcard, can cover this one.
         let places = [key_and_value(one), (text(one, "key"), ""), ("", "")];
         let mut others = places.iter().filter_map(|place| by_place.get(place)).flatten();
-        kept[index] = !others
-            .any(|&at| (if at <= index { kept[at] } else { !semantic_eq(&all[at], one) }) && covers(&all[at], one));
+        kept[index] = !others.any(|&at| {
+            (if at <= index { kept[at] } else { !semantic_eq(&all[at], one) }) && toleration_covers(&all[at], one)
+        });
     }
     all.into_iter().zip(kept).filter_map(|(one, kept)| kept.then_some(one)).collect()
 }
 
 /// Whether a toleration covers everything that another one tolerates.
-fn covers(wide: &Value, narrow: &Value) -> bool {
+fn toleration_covers(wide: &Value, narrow: &Value) -> bool {
     if semantic_eq(wide, narrow) {
         return true;
     }

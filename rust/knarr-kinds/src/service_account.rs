@@ -47,7 +47,7 @@ fn list<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
     value.path(path).and_then(Value::as_list).unwrap_or(&[])
 }
 
-fn applies(request: &AdmissionRequest<'_>) -> bool {
+fn is_pod_creation(request: &AdmissionRequest<'_>) -> bool {
     request.operation == Operation::Create && request.subresource.is_empty()
 }
 
@@ -55,7 +55,11 @@ fn adds_containers(request: &AdmissionRequest<'_>) -> bool {
     request.subresource == "ephemeralcontainers"
 }
 
-fn account_of<'r>(request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'r>) -> Result<&'r Value, Denial> {
+fn find_service_account<'r>(
+    request: &AdmissionRequest<'_>,
+    pod: &Value,
+    reads: Reads<'r>,
+) -> Result<&'r Value, Denial> {
     let (namespace, name) = (request.namespace, account_name(pod));
     find_object(reads, "serviceaccounts", name).ok_or_else(|| {
         let why =
@@ -67,8 +71,8 @@ fn account_of<'r>(request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'r>)
 impl Plugin for ServiceAccount {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
         let needed = match pass {
-            Pass::Mutate => applies(request),
-            Pass::Validate => applies(request) || adds_containers(request),
+            Pass::Mutate => is_pod_creation(request),
+            Pass::Validate => is_pod_creation(request) || adds_containers(request),
             Pass::Warn | Pass::Count => false,
         };
         if needed && !is_mirror(pod) {
@@ -77,14 +81,14 @@ impl Plugin for ServiceAccount {
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !applies(request) {
+        if !is_pod_creation(request) {
             return Ok(());
         }
         if is_mirror(pod) {
             return validate_mirror_pod(request, pod);
         }
         let name = account_name(pod).to_string();
-        let account = account_of(request, pod, reads)?;
+        let account = find_service_account(request, pod, reads)?;
         // Both fields are stored; the second is the deprecated alias.
         pod.set_path(&["spec", "serviceAccountName"], name.as_str());
         pod.set_path(&["spec", "serviceAccount"], name.as_str());
@@ -102,13 +106,13 @@ impl Plugin for ServiceAccount {
 
     /// Runs again after webhooks, which may have added references to Secrets.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !applies(request) && !adds_containers(request) {
+        if !is_pod_creation(request) && !adds_containers(request) {
             return Ok(());
         }
         if is_mirror(pod) {
             return validate_mirror_pod(request, pod);
         }
-        let account = account_of(request, pod, reads)?;
+        let account = find_service_account(request, pod, reads)?;
         if !matches!(
             account.str_at(&["metadata", "annotations", ENFORCE_ANNOTATION]),
             "1" | "t" | "T" | "true" | "TRUE" | "True"

@@ -64,17 +64,17 @@ impl Behavior for ServiceCidrBehavior {
         let going = !new.str_at(&["metadata", "deletionTimestamp"]).is_empty();
         let wanted: BTreeSet<String> =
             if going { BTreeSet::new() } else { usable.map(|cidr| format!("{KEY_PREFIX}{cidr}/{name}")).collect() };
-        let has = ranges_of(cluster, name);
+        let has = reserved_range_keys(cluster, name);
         let (take, release) = (&wanted - &has, &has - &wanted);
         Ok(Claims { holder: name.to_owned(), take, release })
     }
 
     fn release(&self, cluster: &dyn Cluster, object: &Value) -> Claims {
-        Claims { release: ranges_of(cluster, metadata::name(object)), ..Claims::default() }
+        Claims { release: reserved_range_keys(cluster, metadata::name(object)), ..Claims::default() }
     }
 }
 
-fn ranges_of(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
+fn reserved_range_keys(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
     let held = cluster.reserved_keys(KEY_PREFIX).into_iter();
     held.filter(|key| key.rsplit_once('/').is_some_and(|(_, by)| by == name))
         .map(|key| format!("{KEY_PREFIX}{key}"))
@@ -126,7 +126,7 @@ fn validate_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     for (index, range) in list.iter().enumerate() {
         let range = range.as_str().unwrap_or("");
-        for message in formats::cidr_strict(range) {
+        for message in formats::validate_canonical_cidr(range) {
             errors.push(FieldError::invalid(scope.path.index(index).text(), range, message));
         }
     }

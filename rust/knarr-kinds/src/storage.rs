@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -12,14 +12,14 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Map, Value};
 use serde::Deserialize;
 
-use crate::pod::deprecated_label;
+use crate::pod::deprecated_label_warning;
 use crate::{go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("driverName", Rule::Plain(validate_driver_name)),
         ("provisioner", Rule::Plain(validate_provisioner)),
-        ("storageParameters", Rule::With(|given| with(given, validate_parameters))),
+        ("storageParameters", Rule::With(|given| rule_with_args(given, validate_parameters))),
         ("lifecycleModes", Rule::Plain(validate_lifecycle_modes)),
         ("csiNodeDrivers", Rule::Plain(validate_node_drivers)),
         ("attachedMetadata", Rule::Plain(validate_attached_metadata)),
@@ -47,7 +47,7 @@ pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if name.len() > 63 {
         errors.push(FieldError::too_long(path.clone(), 63));
     }
-    for message in formats::dns1123_subdomain(&name.to_lowercase()) {
+    for message in formats::validate_dns1123_subdomain(&name.to_lowercase()) {
         errors.push(FieldError::invalid(path.clone(), name, message));
     }
 }
@@ -58,25 +58,25 @@ fn validate_provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if name.is_empty() {
         return errors.push(FieldError::required(scope.path.text(), ""));
     }
-    for message in formats::qualified_name(&name) {
+    for message in formats::validate_qualified_name(&name) {
         errors.push(FieldError::invalid(scope.path.text(), name.as_str(), message));
     }
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Parameters {
+struct ParameterOptions {
     /// Require at least one parameter.
     #[serde(default)]
     required: bool,
 }
 
-fn size(value: &Value) -> usize {
+fn map_size_bytes(value: &Value) -> usize {
     value.as_map().into_iter().flatten().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
 }
 
 /// Validates the count, keys and total size of a class's driver parameters.
-fn validate_parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_parameters(given: &ParameterOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     let count = scope.value.as_map().map_or(0, Map::len);
     if count > PARAMETERS_MAX {
@@ -85,7 +85,7 @@ fn validate_parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<F
     if scope.value.get("").is_some() {
         errors.push(FieldError::invalid(path(), "", "field can not be empty."));
     }
-    if size(scope.value) > MAP_BYTES_MAX {
+    if map_size_bytes(scope.value) > MAP_BYTES_MAX {
         errors.push(FieldError::too_long(path(), MAP_BYTES_MAX));
     }
     if given.required && count == 0 {
@@ -128,7 +128,9 @@ fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             if !seen.insert(key) {
                 errors.push(FieldError::duplicate(place.text(), key));
             }
-            errors.extend(formats::qualified_name(key).into_iter().map(|m| FieldError::invalid(place.text(), key, m)));
+            errors.extend(
+                formats::validate_qualified_name(key).into_iter().map(|m| FieldError::invalid(place.text(), key, m)),
+            );
         }
     }
     let olds = crate::index_by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
@@ -168,7 +170,7 @@ fn format_driver(driver: &Value) -> Value {
 
 /// Checks a driver's metadata about an attached volume.
 fn validate_attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if size(scope.value) > MAP_BYTES_MAX {
+    if map_size_bytes(scope.value) > MAP_BYTES_MAX {
         errors.push(FieldError::too_long(scope.path.text(), MAP_BYTES_MAX));
     }
 }
@@ -200,13 +202,13 @@ fn warn_about_topology(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let expressions = scope.path.field("matchExpressions");
     for (index, expression) in list(scope.value, "matchExpressions").iter().enumerate() {
         let key = text(expression, "key");
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             say(expressions.index(index).child("key"), format!("{key} is {words}"));
         }
     }
     let labels = scope.path.field("matchLabels");
     for (key, _) in scope.get("matchLabels").as_map().into_iter().flatten() {
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             say(labels.child(key), words.to_owned());
         }
     }

@@ -38,7 +38,7 @@ pub const NATIVES: Natives = Natives {
         ("claim.modes", |row| if is_bound(row.object) { format_access_modes(row.object, "status") } else { "".into() }),
         ("storageClass.name", class_name_cell),
         ("volume.claim", volume_claim_cell),
-        ("volume.class", |row| class_of(row.object).into()),
+        ("volume.class", |row| storage_class_name(row.object).into()),
         ("volume.modes", |row| format_access_modes(row.object, "spec")),
         ("volume.phase", phase_cell),
     ],
@@ -64,7 +64,7 @@ fn annotation<'v>(object: &'v Value, name: &str) -> Option<&'v str> {
     object.path(&["metadata", "annotations", name]).and_then(Value::as_str)
 }
 
-fn class_of(object: &Value) -> &str {
+fn storage_class_name(object: &Value) -> &str {
     annotation(object, CLASS_ANNOTATION).unwrap_or_else(|| object.str_at(&["spec", "storageClassName"]))
 }
 
@@ -72,7 +72,7 @@ fn is_bound(claim: &Value) -> bool {
     !claim.str_at(&["spec", "volumeName"]).is_empty()
 }
 
-fn storage(object: &Value, path: &[&str]) -> Quantity {
+fn storage_quantity(object: &Value, path: &[&str]) -> Quantity {
     let amount = object.path(path).and_then(|list| list.get("storage")).and_then(Value::as_str);
     amount.and_then(|text| Quantity::parse(text).ok()).unwrap_or_else(|| Quantity::new(0))
 }
@@ -81,7 +81,7 @@ fn storage(object: &Value, path: &[&str]) -> Quantity {
 fn validate_provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default().to_lowercase();
     if !name.is_empty() {
-        let messages = formats::qualified_name(&name);
+        let messages = formats::validate_qualified_name(&name);
         errors.extend(messages.into_iter().map(|why| FieldError::invalid(scope.path.text(), name.clone(), why)));
     }
 }
@@ -122,7 +122,7 @@ fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
             for (index, value) in values.iter().enumerate().filter(|(_, value)| !distinct.insert(**value)) {
                 errors.push(FieldError::duplicate(at.field("values").index(index).text(), *value));
             }
-            for why in formats::qualified_name(key) {
+            for why in formats::validate_qualified_name(key) {
                 errors.push(FieldError::invalid(at.child("key"), key, why));
             }
             if !keys.insert(key) {
@@ -163,7 +163,7 @@ fn validate_recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 fn warn_about_topology_key(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    if let Some(words) = scope.value.as_str().and_then(crate::pod::deprecated_label) {
+    if let Some(words) = scope.value.as_str().and_then(crate::pod::deprecated_label_warning) {
         lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
     }
 }
@@ -232,8 +232,8 @@ fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::forbidden(scope.path.child("spec"), detail));
     }
     let asked = ["spec", "resources", "requests"];
-    let (is, was) = (storage(scope.value, &asked), storage(old, &asked));
-    if is < was && is <= storage(old, &["status", "capacity"]) {
+    let (is, was) = (storage_quantity(scope.value, &asked), storage_quantity(old, &asked));
+    if is < was && is <= storage_quantity(old, &["status", "capacity"]) {
         let path = scope.path.field("spec");
         let path = path.field("resources");
         let path = path.field("requests").child("storage");
@@ -350,13 +350,13 @@ fn is_expansion(request: &AdmissionRequest<'_>, claim: &Value) -> bool {
     let asked = ["spec", "resources", "requests"];
     request.subresource.is_empty()
         && request.operation == Operation::Update
-        && request.old.is_some_and(|old| storage(claim, &asked) > storage(old, &asked))
+        && request.old.is_some_and(|old| storage_quantity(claim, &asked) > storage_quantity(old, &asked))
 }
 
 impl Plugin for PersistentVolumeClaimResize {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Read>) {
-        if pass == Pass::Validate && is_expansion(request, claim) && !class_of(claim).is_empty() {
-            reads.push(Read::new(GROUP, CLASSES, "", class_of(claim)));
+        if pass == Pass::Validate && is_expansion(request, claim) && !storage_class_name(claim).is_empty() {
+            reads.push(Read::new(GROUP, CLASSES, "", storage_class_name(claim)));
         }
     }
 
@@ -367,7 +367,7 @@ impl Plugin for PersistentVolumeClaimResize {
         if request.old.is_some_and(|old| old.str_at(&["status", "phase"]) != "Bound") {
             return Err(request.forbidden(claim, "only bound persistent volume claims can be expanded"));
         }
-        let class = find_object(reads, CLASSES, class_of(claim));
+        let class = find_object(reads, CLASSES, storage_class_name(claim));
         match class.and_then(|class| class.get("allowVolumeExpansion")).and_then(Value::as_bool) {
             Some(true) => Ok(()),
             _ => Err(request.forbidden(

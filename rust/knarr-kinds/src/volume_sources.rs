@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, formats};
 use regex::Regex;
@@ -10,8 +10,8 @@ use serde::Deserialize;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("iscsiName", Rule::With(|given| with(given, validate_iscsi_name))),
-        ("iscsiLength", Rule::With(|given| with(given, validate_iscsi_length))),
+        ("iscsiName", Rule::With(|given| rule_with_args(given, validate_iscsi_name))),
+        ("iscsiLength", Rule::With(|given| rule_with_args(given, validate_iscsi_length))),
         ("quobyteRegistry", Rule::Plain(validate_quobyte_registry)),
         ("csiSecretName", Rule::Plain(validate_csi_secret_name)),
         ("flexOption", Rule::Plain(validate_flex_option)),
@@ -94,6 +94,6 @@ fn validate_flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Validates the Secret name in a pod's CSI volume. Kubernetes omits `nodePublishSecretRef` from the error path.
 fn validate_csi_secret_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.str_at(&["nodePublishSecretRef", "name"]);
-    let messages = formats::dns1123_subdomain(name).into_iter().filter(|_| !name.is_empty());
+    let messages = formats::validate_dns1123_subdomain(name).into_iter().filter(|_| !name.is_empty());
     errors.extend(messages.map(|why| FieldError::invalid(scope.path.child("name"), name, why)));
 }

@@ -27,7 +27,7 @@ const REVIEW_VERSIONS: &str = "v1, v1beta1";
 /// Checks that a webhook's name is a domain with at least three segments.
 fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (path, name) = (scope.path.text(), scope.value.as_str().unwrap_or(""));
-    let invalid = formats::dns1123_subdomain(name);
+    let invalid = formats::validate_dns1123_subdomain(name);
     if name.is_empty() {
         errors.push(FieldError::required(path, ""));
     } else if !invalid.is_empty() {
@@ -38,7 +38,7 @@ fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
+fn string_list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     list(value, field).iter().map(|one| one.as_str().unwrap_or("")).collect()
 }
 
@@ -46,7 +46,7 @@ fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
 fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (rule, path) = (scope.value, scope.path);
     validate_wildcard(rule, "operations", "operations", path, errors);
-    for (index, operation) in texts(rule, "operations").into_iter().enumerate() {
+    for (index, operation) in string_list(rule, "operations").into_iter().enumerate() {
         if !OPERATIONS.contains(&operation) {
             let place = path.field("operations").index(index).text();
             errors.push(FieldError::not_supported(place, operation, &OPERATIONS));
@@ -54,7 +54,7 @@ fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     validate_wildcard(rule, "apiGroups", "API groups", path, errors);
     validate_wildcard(rule, "apiVersions", "API versions", path, errors);
-    for (index, version) in texts(rule, "apiVersions").into_iter().enumerate() {
+    for (index, version) in string_list(rule, "apiVersions").into_iter().enumerate() {
         if version.is_empty() {
             errors.push(FieldError::required(path.field("apiVersions").index(index).text(), ""));
         }
@@ -68,7 +68,7 @@ fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks that a list is not empty, and that `*`, if present, is its only item.
 fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let given = texts(rule, field);
+    let given = string_list(rule, field);
     if given.is_empty() {
         errors.push(FieldError::required(path.child(field), ""));
     }
@@ -80,7 +80,7 @@ fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, e
 
 /// Checks that no resource pattern (`pods`, `pods/log`, `pods/*`, `*/scale`, `*`, `*/*`) covers another.
 fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let given = texts(rule, "resources");
+    let given = string_list(rule, "resources");
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), ""));
     }
@@ -142,7 +142,7 @@ pub(crate) fn check_versions(versions: &Value, path: &Path<'_>, known: bool, err
             errors.push(FieldError::invalid(place, version, "duplicate version"));
             continue;
         }
-        for why in formats::dns1035_label(version) {
+        for why in formats::validate_dns1035_label(version) {
             errors.push(FieldError::invalid(place.as_str(), version, why));
         }
     }
@@ -230,7 +230,7 @@ fn check_service(service: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
             invalid(format!("segment[{index}] may not be empty"));
             continue;
         }
-        for why in formats::dns1123_subdomain(segment) {
+        for why in formats::validate_dns1123_subdomain(segment) {
             invalid(format!("segment[{index}]: {why}"));
         }
     }

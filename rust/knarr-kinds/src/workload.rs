@@ -1,12 +1,12 @@
 //! Kinds that create pods from a template: selectors that must match the template's labels, rolling updates, table
 //! cells.
 
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::rules::meta::Meta;
 use knarr_schema::rules::selector::Selector;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::{at_path, none_if_empty, number as number_at};
+use knarr_schema::table::cells::{column_value, none_if_empty, number as number_at};
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{LabelSelector, Value};
 use serde::Deserialize;
@@ -15,10 +15,10 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("intOrPercent", Rule::Plain(validate_int_or_percent)),
         ("rollingUpdate", Rule::Plain(validate_rolling_update)),
-        ("templateLabels", Rule::With(|given| with(given, validate_template_labels))),
+        ("templateLabels", Rule::With(|given| rule_with_args(given, validate_template_labels))),
         ("templateMeta", Rule::Plain(validate_template_meta)),
-        ("workloadSelector", Rule::With(|given| with(given, validate_selector))),
-        ("strategyType", Rule::With(|given| with(given, validate_strategy_type))),
+        ("workloadSelector", Rule::With(|given| rule_with_args(given, validate_selector))),
+        ("strategyType", Rule::With(|given| rule_with_args(given, validate_strategy_type))),
     ],
     cells: &[
         ("deployment.ready", deployment_ready_cell),
@@ -33,7 +33,7 @@ pub const NATIVES: Natives = Natives {
 fn validate_int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
         Value::Str(text) => {
-            for message in formats::percent(text) {
+            for message in formats::validate_percent(text) {
                 errors.push(FieldError::invalid(scope.path.text(), text.clone(), message));
             }
         }
@@ -52,14 +52,14 @@ pub fn validate_percent_bounds(scope: &Scope<'_>, fields: &[&str], errors: &mut 
     }
     for field in fields {
         let value = scope.get(field);
-        if matches!(value, Value::Str(text) if text.ends_with('%')) && number(value) > 100 {
+        if matches!(value, Value::Str(text) if text.ends_with('%')) && int_or_percent_value(value) > 100 {
             errors.push(FieldError::invalid(scope.path.child(field), value.clone(), "must not be greater than 100%"));
         }
     }
 }
 
 /// The integer value, or the number before the percent sign.
-pub fn number(value: &Value) -> i64 {
+pub fn int_or_percent_value(value: &Value) -> i64 {
     match value {
         Value::Str(text) => text.trim_end_matches('%').parse().unwrap_or(0),
         other => other.as_i64().unwrap_or(0),
@@ -74,17 +74,17 @@ fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         validate_int_or_percent(&Scope { value, path: &path, ..*scope }, errors);
     }
     let path = || scope.path.child("maxUnavailable");
-    if number(unavailable) == 0 && number(surge) == 0 {
+    if int_or_percent_value(unavailable) == 0 && int_or_percent_value(surge) == 0 {
         errors.push(FieldError::invalid(path(), unavailable.clone(), "may not be 0 when `maxSurge` is 0"));
     }
-    if matches!(unavailable, Value::Str(text) if text.ends_with('%')) && number(unavailable) > 100 {
+    if matches!(unavailable, Value::Str(text) if text.ends_with('%')) && int_or_percent_value(unavailable) > 100 {
         errors.push(FieldError::invalid(path(), unavailable.clone(), "must not be greater than 100%"));
     }
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TemplateLabels {
+struct TemplateLabelOptions {
     /// The selector is a map of labels, not a LabelSelector.
     #[serde(default)]
     map: bool,
@@ -92,7 +92,7 @@ struct TemplateLabels {
 
 /// Checks a spec with `selector` and `template`: the selector must match the template's labels. Other rules refuse an
 /// empty selector and a missing template.
-fn validate_template_labels(given: &TemplateLabels, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_template_labels(given: &TemplateLabelOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let selector = scope.get("selector");
     if given.map {
         let labels = selector.as_map().filter(|labels| !labels.is_empty() && !scope.get("template").is_null());
@@ -126,7 +126,7 @@ fn validate_template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WorkloadSelector {
+struct SelectorOptions {
     /// Kubernetes' name for the kind in the error about an empty selector.
     #[serde(default = "default_kind")]
     of: String,
@@ -144,7 +144,7 @@ fn default_kind() -> String {
 }
 
 /// Checks a workload's selector, if it is set: valid and not empty.
-fn validate_selector(given: &WorkloadSelector, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_selector(given: &SelectorOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.is_null() {
         return;
     }
@@ -193,7 +193,7 @@ fn deployment_ready_cell(row: &Row<'_>) -> Value {
 /// Lists a field of the containers at the column's path, by default those of `spec.template`.
 fn containers_cell(row: &Row<'_>, field: &str) -> Value {
     let usual = || row.object.path(&["spec", "template", "spec", "containers"]);
-    let containers = if row.path.is_empty() { usual() } else { at_path(row) };
+    let containers = if row.path.is_empty() { usual() } else { column_value(row) };
     let containers = containers.and_then(Value::as_list).unwrap_or_default();
     containers.iter().map(|c| c.str_at(&[field])).collect::<Vec<_>>().join(",").into()
 }
@@ -201,7 +201,7 @@ fn containers_cell(row: &Row<'_>, field: &str) -> Value {
 /// Formats the selector at the column's path, by default `spec.selector`.
 fn workload_selector_cell(row: &Row<'_>) -> Value {
     let usual = || row.object.path(&["spec", "selector"]);
-    let selector = if row.path.is_empty() { usual() } else { at_path(row) };
+    let selector = if row.path.is_empty() { usual() } else { column_value(row) };
     match selector.map(LabelSelector::from_value) {
         Some(Ok(selector)) => none_if_empty(selector.to_string()),
         Some(Err(_)) => "<invalid>".into(),

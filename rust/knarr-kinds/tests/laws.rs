@@ -121,9 +121,9 @@ proptest! {
         kind.validate_update(&object, &other, Subresource::None);
         kind.validate_update(&other, &object, Subresource::Status);
         kind.warnings(&object, Some(&other));
-        kind.selectable(&other);
+        kind.selectable_values(&other);
         let (mut any, mut again) = (object.clone(), other.clone());
-        kind.default(&mut any);
+        kind.apply_defaults(&mut any);
         kind.prepare_create(&mut any);
         kind.prepare_update(&mut again, &object, Subresource::Status);
         let Ok(decoded) = kind.decode(object) else { return Ok(()) };
@@ -131,9 +131,9 @@ proptest! {
         let twice = kind.decode(json::parse(text(&value).as_bytes()).unwrap().value).unwrap();
         prop_assert_eq!(text(&twice.value), text(&value));
         prop_assert!(twice.unknown.is_empty());
-        kind.default(&mut value);
+        kind.apply_defaults(&mut value);
         let once = text(&value);
-        kind.default(&mut value);
+        kind.apply_defaults(&mut value);
         prop_assert_eq!(text(&value), once.clone());
         // Defaults are inserted in the table's order, so decoding changes nothing.
         prop_assert_eq!(text(&kind.decode(value).unwrap().value), once);

@@ -32,7 +32,7 @@ fn value(json: serde_json::Value) -> Value {
 fn made(kind: &str, json: serde_json::Value) -> Value {
     let kind = &KINDS[kind];
     let mut object = kind.decode(value(json)).unwrap().value;
-    kind.default(&mut object);
+    kind.apply_defaults(&mut object);
     kind.prepare_create(&mut object);
     object
 }
@@ -295,7 +295,7 @@ fn the_token_is_mounted_unless_declined() {
 #[test]
 fn selectable_fields_have_kubernetes_defaults() {
     let kind = &KINDS["v1/Node"];
-    let fields = kind.selectable(&value(j!({"metadata": {"name": "a"}})));
+    let fields = kind.selectable_values(&value(j!({"metadata": {"name": "a"}})));
     assert_eq!(fields.iter().find(|(f, _)| f == "spec.unschedulable").unwrap().1, "false");
 }
 

@@ -57,7 +57,7 @@ fn create(kind: &CompiledKind, given: &serde_json::Value) -> Result<Value, Verdi
         let name = format!("{}abcde", object.str_at(&["metadata", "generateName"]));
         object.set_path(&["metadata", "name"], name);
     }
-    kind.default(&mut object);
+    kind.apply_defaults(&mut object);
     admit(kind, &mut object, None)?;
     object.set_path(&["metadata", "uid"], UID);
     kind.prepare_create(&mut object);
@@ -267,7 +267,7 @@ fn judge_updates(which: &str, subresource: &Subresource) {
             kind.decode(object).unwrap().value
         };
         let (old, mut new) = (plain("given"), plain("new"));
-        kind.default(&mut new);
+        kind.apply_defaults(&mut new);
         admit(kind, &mut new, Some(&old)).unwrap();
         kind.prepare_update(&mut new, &old, subresource.clone());
         let errors = kind.validate_update(&new, &old, subresource.clone());

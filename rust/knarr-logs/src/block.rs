@@ -63,7 +63,7 @@ impl Batch {
         self.times.is_empty()
     }
 
-    pub fn truncated(&self) -> u64 {
+    pub fn truncated_count(&self) -> u64 {
         self.flags.iter().filter(|&flags| flags & TRUNCATED != 0).count() as u64
     }
 
@@ -113,7 +113,7 @@ impl Header {
         (HEADER_BYTES + self.payload_bytes() + TRAILER_BYTES) as u64
     }
 
-    pub fn has_payload(&self, payload: &[u8]) -> bool {
+    pub fn matches_payload(&self, payload: &[u8]) -> bool {
         payload.len() == self.payload_bytes() && crc32fast::hash(payload) == self.checksum
     }
 
@@ -143,23 +143,25 @@ impl Header {
         if crc32fast::hash(fields) != u32::from_le_bytes(*checksum) {
             return None;
         }
-        let first_line = take(rest).map(u64::from_le_bytes).filter(|&number| number <= LINE_NUMBER_MAX)?;
-        let mut span = || Some(Span { min: i64::from_le_bytes(take(rest)?), max: i64::from_le_bytes(take(rest)?) });
+        let first_line = take_array(rest).map(u64::from_le_bytes).filter(|&number| number <= LINE_NUMBER_MAX)?;
+        let mut span =
+            || Some(Span { min: i64::from_le_bytes(take_array(rest)?), max: i64::from_le_bytes(take_array(rest)?) });
         let (segment_span, span) = (span()?, span()?);
-        let mut cursor = Cursor { time: i64::from_le_bytes(take(rest)?), ..Cursor::default() };
+        let mut cursor = Cursor { time: i64::from_le_bytes(take_array(rest)?), ..Cursor::default() };
         for stream in 0..2 {
-            let (file, offset) = (u32::from_le_bytes(take(rest)?), u64::from_le_bytes(take(rest)?));
+            let (file, offset) = (u32::from_le_bytes(take_array(rest)?), u64::from_le_bytes(take_array(rest)?));
             cursor.positions[stream] = Position { file, offset };
-            cursor.discarding[stream] = take::<1>(rest)? != [0];
+            cursor.discarding[stream] = take_array::<1>(rest)? != [0];
         }
-        let mut size = || take(rest).map(u32::from_le_bytes).filter(|&size| size <= PART_BYTES_MAX);
+        let mut size = || take_array(rest).map(u32::from_le_bytes).filter(|&size| size <= PART_BYTES_MAX);
         let (lines, raw_bytes, text_bytes, time_bytes) = (size()?, size()?, size()?, size()?);
-        let (place, checksum) = (BlockPosition { first_line, segment_span, cursor }, u32::from_le_bytes(take(rest)?));
+        let (place, checksum) =
+            (BlockPosition { first_line, segment_span, cursor }, u32::from_le_bytes(take_array(rest)?));
         Some(Header { place, span, lines, raw_bytes, text_bytes, time_bytes, checksum })
     }
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(*first)
@@ -223,7 +225,7 @@ impl Decoder {
     pub fn decode_texts(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         batch.clear();
         batch.texts.reserve_exact(header.raw_bytes as usize);
-        header.has_payload(payload).then_some(())?;
+        header.matches_payload(payload).then_some(())?;
         self.0.decompress_to_buffer(&payload[..header.text_bytes as usize], &mut batch.texts).ok()?;
         (batch.texts.last() == Some(&b'\n')).then_some(())
     }

@@ -41,13 +41,13 @@ impl Catalog {
 
     /// Chooses the segments to remove to get within both limits, starting with the largest namespace. To free bytes, it
     /// takes the oldest segment of that namespace's largest pod. To lower the count, it takes the namespace's oldest.
-    pub fn excess(&self, max_bytes: u64, max_segments: usize) -> Vec<Segment> {
+    pub fn segments_to_evict(&self, max_bytes: u64, max_segments: usize) -> Vec<Segment> {
         let beyond = |used: u64, limit: u64| if used > limit { used - limit + limit / SLACK_PARTS } else { 0 };
         let too_many = beyond(self.segments.len() as u64, max_segments as u64) as usize;
         if too_many == 0 && self.disk_bytes <= max_bytes {
             return Vec::new();
         }
-        let mut rest: Vec<&Segment> = self.segments().filter(|segment| segment.lines() > 0).collect();
+        let mut rest: Vec<&Segment> = self.segments().filter(|segment| segment.line_count() > 0).collect();
         let age = |segment: &&Segment| (segment.span.max, segment.id);
         rest.sort_by_key(age);
         let mut removed = Vec::new();

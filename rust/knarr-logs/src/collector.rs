@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::block::{Batch, Encoder};
 use crate::catalog::{Catalog, SEGMENTS_MAX};
 use crate::cursor::Cursor;
-use crate::files::{generations, if_found};
+use crate::files::{ignore_not_found, open_log_files};
 use crate::labels::Interner;
 use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
@@ -109,7 +109,7 @@ impl Collector {
         }
         let source = last.as_ref().map(|(preamble, ..)| preamble.source.clone());
         if let Some((mut preamble, segment, cut)) = last {
-            if generations(&preamble.path).is_ok_and(|files| files.is_empty()) && !preamble.path.exists() {
+            if open_log_files(&preamble.path).is_ok_and(|files| files.is_empty()) && !preamble.path.exists() {
                 damaged |= cut;
             } else {
                 let source = Source::clone(&preamble.source).truncated();
@@ -135,17 +135,17 @@ impl Collector {
             TrackedLog { tail, phase, source: source.clone(), format, writer: None }
         });
         (followed.source, followed.phase) = (source, phase);
-        self.output.writer(path, followed).map(drop)
+        self.output.ensure_writer(path, followed).map(drop)
     }
 
     /// The logs that `which` selects.
-    pub fn logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+    pub fn select_logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
         let selected = self.followed.iter().filter(|(_, log)| which(&log.source, log.phase));
         selected.map(|(path, log)| (path.clone(), log.source.clone())).collect()
     }
 
     /// The logs at or below `prefix`.
-    pub fn paths(&self, prefix: &Path) -> Vec<PathBuf> {
+    pub fn paths_below(&self, prefix: &Path) -> Vec<PathBuf> {
         let paths = self.followed.range(prefix.to_owned()..).map(|(path, _)| path);
         paths.take_while(|path| path.starts_with(prefix)).cloned().collect()
     }
@@ -158,7 +158,7 @@ impl Collector {
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
-    pub fn step(&mut self, path: &Path, chance: ReadMode) -> io::Result<bool> {
+    pub fn collect_chunk(&mut self, path: &Path, chance: ReadMode) -> io::Result<bool> {
         let Some(log) = self.followed.get_mut(path) else { return Ok(false) };
         let before = log.tail.cursor();
         self.batch.clear();
@@ -174,7 +174,7 @@ impl Collector {
         let losses = &mut self.output.catalog.lock().losses;
         let since = if before.time == 0 { self.batch.span().min.min(now()) } else { before.time };
         let span = Span { min: since, max: log.tail.cursor().time.max(since) };
-        losses.count(Reason::Truncated, self.batch.truncated());
+        losses.add_to_total(Reason::Truncated, self.batch.truncated_count());
         if written.is_err() {
             losses.add(Some(&log.source), Reason::DiskFull, self.batch.len(), span);
         }
@@ -200,8 +200,8 @@ impl Collector {
     }
 
     /// Stops following the logs below `prefix` whose files are gone.
-    pub fn forget(&mut self, prefix: &Path) {
-        for path in self.paths(prefix).iter().filter(|path| !path.exists()) {
+    pub fn untrack_removed(&mut self, prefix: &Path) {
+        for path in self.paths_below(prefix).iter().filter(|path| !path.exists()) {
             self.followed.remove(path);
         }
     }
@@ -211,7 +211,7 @@ impl Collector {
     }
 
     pub fn remove_excess(&mut self) -> io::Result<()> {
-        let excess = self.output.catalog.lock().excess(self.output.max_bytes, SEGMENTS_MAX);
+        let excess = self.output.catalog.lock().segments_to_evict(self.output.max_bytes, SEGMENTS_MAX);
         if excess.is_empty() { Ok(()) } else { self.remove(&excess, Reason::Retention) }
     }
 
@@ -223,7 +223,7 @@ impl Collector {
         let mut catalog = self.output.catalog.lock();
         catalog.losses.recent.retain(|loss| loss.span.max >= cutoff);
         let is_needed =
-            |segment: &Segment| segment.lines() == 0 && needed.contains(&(segment.id.log, segment.id.number));
+            |segment: &Segment| segment.line_count() == 0 && needed.contains(&(segment.id.log, segment.id.number));
         let expired = catalog.segments().filter(|segment| segment.span.max < cutoff && !is_needed(segment));
         let expired: Vec<Segment> = expired.cloned().collect();
         drop(catalog);
@@ -244,12 +244,12 @@ impl Collector {
                 }
                 catalog.lock().put(&writer.segment);
             }
-            if_found(fs::remove_file(segment.id.path(directory)))?;
+            ignore_not_found(fs::remove_file(segment.id.path(directory)))?;
             let mut catalog = catalog.lock();
             catalog.remove(segment.id);
             match reason {
-                Reason::Expired => catalog.losses.count(reason, segment.lines()),
-                _ => catalog.losses.add(Some(&segment.source), reason, segment.lines(), segment.span),
+                Reason::Expired => catalog.losses.add_to_total(reason, segment.line_count()),
+                _ => catalog.losses.add(Some(&segment.source), reason, segment.line_count(), segment.span),
             }
         }
         result
@@ -265,13 +265,13 @@ impl Collector {
     }
 
     /// Frees the buffers, which a burst has grown.
-    pub fn shrink(&mut self) {
+    pub fn release_buffers(&mut self) {
         (self.buffer, self.batch) = Default::default();
     }
 }
 
 impl Output {
-    fn writer<'a>(&mut self, path: &Path, log: &'a mut TrackedLog) -> io::Result<&'a mut Writer> {
+    fn ensure_writer<'a>(&mut self, path: &Path, log: &'a mut TrackedLog) -> io::Result<&'a mut Writer> {
         let writer = match log.writer.take() {
             Some(writer) => writer,
             None => {
@@ -289,12 +289,12 @@ impl Output {
 
     fn write(&mut self, path: &Path, log: &mut TrackedLog, batch: &Batch) -> io::Result<()> {
         let (source, cursor) = (log.source.clone(), log.tail.cursor());
-        let writer = self.writer(path, log)?;
+        let writer = self.ensure_writer(path, log)?;
         let segment = &writer.segment;
         let max_bytes = (self.max_bytes / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         let is_old = cursor.time.saturating_sub(segment.span.min) > self.max_age / SEGMENTS_PER_AGE;
         let is_gone = !segment.id.path(&self.directory).exists();
-        if (segment.lines() > 0 && (segment.bytes >= max_bytes || is_old))
+        if (segment.line_count() > 0 && (segment.bytes >= max_bytes || is_old))
             || writer.preamble.source != source
             || is_gone
         {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use memchr::memchr;
 
-use crate::line::nanos;
+use crate::line::unix_nanos;
 
 /// The length of the prefix that identifies a file. It includes the first record's time.
 const ID_BYTES: usize = 128;
@@ -34,7 +34,7 @@ pub(crate) struct LogFile {
 impl LogFile {
     /// Returns None if the file is missing, or too short to have an id.
     pub fn open(path: &Path) -> io::Result<Option<LogFile>> {
-        let Some(file) = if_found(File::open(path))? else { return Ok(None) };
+        let Some(file) = ignore_not_found(File::open(path))? else { return Ok(None) };
         let mut head = [0; ID_BYTES];
         let read = file.read_at(&mut head, 0)?;
         let Some(end) = memchr(b'\n', &head[..read]).or((read == ID_BYTES).then_some(read)) else { return Ok(None) };
@@ -46,7 +46,7 @@ impl LogFile {
             crc32fast::hash(&head[..end])
         };
         let id = id.max(1);
-        let (len, modified, inode) = (metadata.len(), nanos(metadata.modified()?), metadata.ino());
+        let (len, modified, inode) = (metadata.len(), unix_nanos(metadata.modified()?), metadata.ino());
         Ok(Some(LogFile { file, id, len, modified, renamed_while_open: false, inode }))
     }
 }
@@ -70,13 +70,13 @@ fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
 ///
 /// They are opened from the newest on. A rotation at the same time moves files the same way, so one can be seen twice,
 /// but none is missed.
-pub(crate) fn generations(path: &Path) -> io::Result<Vec<LogFile>> {
+pub(crate) fn open_log_files(path: &Path) -> io::Result<Vec<LogFile>> {
     let path = fs::read_link(path).map_or_else(|_| path.to_owned(), |target| path.with_file_name("").join(target));
     let mut files = Vec::from_iter(LogFile::open(&path)?);
-    let suffixes = suffixes(&path)?;
+    let suffixes = rotation_suffixes(&path)?;
     let highest = suffixes.iter().filter_map(|suffix| suffix.parse::<u8>().ok()).max().unwrap_or(0);
     let numbered = (1..=highest.saturating_add(1)).map(|number| (number.to_string(), false));
-    let stamped = suffixes.into_iter().rev().filter(|suffix| is_stamp(suffix)).map(|suffix| (suffix, true));
+    let stamped = suffixes.into_iter().rev().filter(|suffix| is_timestamp_suffix(suffix)).map(|suffix| (suffix, true));
     for (suffix, renamed_while_open) in numbered.chain(stamped) {
         if let Some(file) = LogFile::open(&path.with_added_extension(suffix))?
             && files.iter().all(|known| known.inode != file.inode)
@@ -89,22 +89,22 @@ pub(crate) fn generations(path: &Path) -> io::Result<Vec<LogFile>> {
 }
 
 /// The sorted suffixes of the files named `PATH.SUFFIX`.
-fn suffixes(path: &Path) -> io::Result<Vec<String>> {
+fn rotation_suffixes(path: &Path) -> io::Result<Vec<String>> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return Ok(Vec::new()) };
     let prefix = format!("{}.", name.to_string_lossy());
     let mut found = Vec::new();
-    for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
+    for entry in ignore_not_found(fs::read_dir(directory))?.into_iter().flatten() {
         found.extend(entry?.file_name().to_string_lossy().strip_prefix(&prefix).map(str::to_owned));
     }
     found.sort();
     Ok(found)
 }
 
-fn is_stamp(suffix: &str) -> bool {
+fn is_timestamp_suffix(suffix: &str) -> bool {
     suffix.len() == "20261123-201500".len() && suffix.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
 }
 
-pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -126,7 +126,7 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize, buffer: &mut Vec<u8>
 }
 
 /// Writes a temporary file and renames it, so that readers never see a partial file.
-pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn write_atomically(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let temporary: PathBuf = path.with_extension("tmp");
     let result = File::create(&temporary).and_then(|mut file| write(&mut file));
     result.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))

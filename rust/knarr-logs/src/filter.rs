@@ -145,8 +145,8 @@ impl Filter {
         let end = *scan.end.get_or_insert_with(|| memchr(b'\n', &texts[start..]).map_or(texts.len(), |at| start + at));
         let text = &texts[start..end];
         let grep = self.grep.as_ref().filter(|_| !is_match);
-        if let Some(is_match) = grep.map_or(Some(true), |grep| grep.step(text, &mut scan.line)) {
-            if is_match && self.has_fields(text) {
+        if let Some(is_match) = grep.map_or(Some(true), |grep| grep.match_step(text, &mut scan.line)) {
+            if is_match && self.matches_conditions(text) {
                 scan.hits.push((scan.index, start..end));
             }
             (scan.index, scan.start, scan.end) = (scan.index + 1, end + 1, None);
@@ -159,7 +159,7 @@ impl Filter {
         self.conditions.iter().filter(|each| each.needle.is_some()).map(|each| each.value.as_str())
     }
 
-    fn has_fields(&self, text: &[u8]) -> bool {
+    fn matches_conditions(&self, text: &[u8]) -> bool {
         if self.conditions.is_empty() {
             return true;
         }
@@ -169,7 +169,9 @@ impl Filter {
         }
         let is_object = text.trim_ascii_start().starts_with(b"{");
         let fields = is_object.then(|| json::from_slice(text).ok()).flatten().unwrap_or_default();
-        self.conditions.iter().all(|condition| condition.is_value(field(&fields, &condition.key)) == condition.equal)
+        self.conditions
+            .iter()
+            .all(|condition| condition.matches_value(find_field(&fields, &condition.key)) == condition.equal)
     }
 }
 
@@ -186,7 +188,7 @@ impl Condition {
         Ok(Condition { key: key.to_owned(), value: value.to_owned(), equal, needle })
     }
 
-    fn is_value(&self, found: Option<&Value>) -> bool {
+    fn matches_value(&self, found: Option<&Value>) -> bool {
         match found {
             None | Some(Value::Null | Value::Map(_)) => self.value.is_empty(),
             Some(Value::Str(text)) => *text == self.value,
@@ -197,9 +199,9 @@ impl Condition {
 }
 
 /// Looks up a JSON field. A dot in the key is either part of a name or a path separator.
-fn field<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
+fn find_field<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     let mut fields = object.as_map()?.iter();
-    object
-        .get(key)
-        .or_else(|| fields.find_map(|(name, value)| field(value, key.strip_prefix(name.as_str())?.strip_prefix('.')?)))
+    object.get(key).or_else(|| {
+        fields.find_map(|(name, value)| find_field(value, key.strip_prefix(name.as_str())?.strip_prefix('.')?))
+    })
 }

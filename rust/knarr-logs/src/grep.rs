@@ -56,7 +56,7 @@ impl Grep {
     }
 
     /// Whether the line matches. None means undecided: call again with the same arguments.
-    pub fn step(&self, line: &[u8], progress: &mut LineMatch) -> Option<bool> {
+    pub fn match_step(&self, line: &[u8], progress: &mut LineMatch) -> Option<bool> {
         if line.len() <= self.step_bytes {
             return Some(self.regex.is_match(line));
         }

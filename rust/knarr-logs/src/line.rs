@@ -117,10 +117,10 @@ impl Span {
     }
 }
 
-pub(crate) fn nanos(time: SystemTime) -> i64 {
+pub(crate) fn unix_nanos(time: SystemTime) -> i64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
 pub(crate) fn now() -> i64 {
-    nanos(SystemTime::now())
+    unix_nanos(SystemTime::now())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::files::replace;
+use crate::files::write_atomically;
 use crate::line::{Source, Span};
 
 const FILE: &str = "losses.json";
@@ -98,10 +98,10 @@ impl Losses {
 
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         let bytes = serde_json::to_vec(self)?;
-        replace(&directory.join(FILE), |file| file.write_all(&bytes))
+        write_atomically(&directory.join(FILE), |file| file.write_all(&bytes))
     }
 
-    pub fn count(&mut self, reason: Reason, lines: u64) {
+    pub fn add_to_total(&mut self, reason: Reason, lines: u64) {
         if lines > 0 {
             *self.totals.entry(reason).or_default() += lines;
             self.unsaved = true;
@@ -109,7 +109,7 @@ impl Losses {
     }
 
     pub fn add(&mut self, source: Option<&Arc<Source>>, reason: Reason, lines: u64, span: Span) {
-        self.count(reason, lines.max(1));
+        self.add_to_total(reason, lines.max(1));
         let mut loss = Loss { source: source.map(Source::summary), reason, lines, span };
         if let Some(at) = self.recent.iter().position(|known| known.reason == reason && known.source == loss.source) {
             let known = self.recent.remove(at);

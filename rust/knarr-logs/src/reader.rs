@@ -15,7 +15,7 @@ use crate::block::{Batch, Decoder, Header};
 use crate::filter::{Filter, Hit, Scan};
 use crate::line::{Line, Source, Span};
 use crate::losses::{Notice, Reason};
-use crate::segment::{Blocks, Segment};
+use crate::segment::{BlockReader, Segment};
 use crate::store::Store;
 
 /// A search yields after this long, so that concurrent searches take turns.
@@ -79,7 +79,7 @@ struct LogReader {
 
 /// A segment that is being read.
 struct OpenSegment {
-    blocks: Blocks,
+    blocks: BlockReader,
     /// The source, including its details.
     source: Arc<Source>,
     next_block: Option<(u64, Header)>,
@@ -108,7 +108,13 @@ pub(crate) enum ScanResult {
 }
 
 impl Scanner {
-    pub fn scan(&mut self, blocks: &Blocks, block: &(u64, Header), filter: &Filter, deadline: Instant) -> ScanResult {
+    pub fn scan(
+        &mut self,
+        blocks: &BlockReader,
+        block: &(u64, Header),
+        filter: &Filter,
+        deadline: Instant,
+    ) -> ScanResult {
         let (batch, (offset, header)) = (&mut self.batch, block);
         let begin = || {
             blocks.read_payload(*offset, header, &mut self.payload).ok()?;
@@ -128,11 +134,15 @@ impl Scanner {
 }
 
 /// The blocks and the whole source of a segment. None if the filter does not select it.
-pub(crate) fn open(store: &Store, segment: &Segment, filter: &Filter) -> io::Result<Option<(Blocks, Arc<Source>)>> {
+pub(crate) fn open_if_selected(
+    store: &Store,
+    segment: &Segment,
+    filter: &Filter,
+) -> io::Result<Option<(BlockReader, Arc<Source>)>> {
     if !filter.overlaps(segment.span) || !filter.selects(&segment.source) {
         return Ok(None);
     }
-    let blocks = segment.blocks(&store.directory)?;
+    let blocks = segment.open_blocks(&store.directory)?;
     if !segment.source.lacks_details {
         return Ok(Some((blocks, segment.source.clone())));
     }
@@ -164,7 +174,7 @@ impl Reader {
 
     /// Like `read`, with a deadline. Takes at least one step, even if the deadline has passed.
     pub(crate) fn read_until(&mut self, deadline: Instant, sink: &mut dyn Sink) -> Progress {
-        let mut round = self.round.take().unwrap_or_else(|| self.plan(sink));
+        let mut round = self.round.take().unwrap_or_else(|| self.plan_round(sink));
         let mut is_late = false;
         while !sink.is_full()
             && !is_late
@@ -201,7 +211,7 @@ impl Reader {
     }
 
     /// Defers a namespace's remaining lines to the next round.
-    pub(crate) fn postpone(&mut self, namespace: &str) {
+    pub(crate) fn defer_namespace(&mut self, namespace: &str) {
         let Some(Round { parts, earliest, open }) = &mut self.round else { return };
         self.scanner.paused = None;
         earliest.retain(|&Reverse((_, index))| {
@@ -217,12 +227,12 @@ impl Reader {
     }
 
     /// Begins a round, and returns its segments.
-    pub(crate) fn begin(&mut self, sink: &mut dyn Sink) -> Vec<Segment> {
-        let round = self.plan(sink);
+    pub(crate) fn begin_round(&mut self, sink: &mut dyn Sink) -> Vec<Segment> {
+        let round = self.plan_round(sink);
         self.round.insert(round).parts.iter().flat_map(|part| part.segments.iter().cloned()).collect()
     }
 
-    fn plan(&mut self, sink: &mut dyn Sink) -> Round {
+    fn plan_round(&mut self, sink: &mut dyn Sink) -> Round {
         let mut parts: Vec<LogReader> = Vec::new();
         let (mut positions, mut gaps) = (BTreeMap::new(), Vec::new());
         let catalog = self.store.catalog.lock();
@@ -241,7 +251,7 @@ impl Reader {
                         }
                         gaps.push(loss_notice(segment, Reason::Retention, segment.first_line - part.end_line));
                     }
-                    if segment.lines() > 0 && self.filter.overlaps(segment.span) {
+                    if segment.line_count() > 0 && self.filter.overlaps(segment.span) {
                         part.segments.push_back(segment.clone());
                     }
                 }
@@ -277,7 +287,7 @@ impl OpenSegment {
 
     /// Buffers the first hits of a block, up to `share` bytes. A line that exceeds the share is buffered only when it
     /// is next in the merged order. Returns the number of the first line that did not fit.
-    fn hold(&mut self, header: &Header, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<u64> {
+    fn buffer_hits(&mut self, header: &Header, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<u64> {
         let reached = self.next_time.take().unwrap_or(header.span.min);
         for (index, text) in hits {
             let (number, line) = (header.place.first_line + index as u64, scanned.line(index, text));
@@ -299,7 +309,7 @@ impl LogReader {
     fn open_segment(&mut self, store: &Store, filter: &Filter, sink: &mut dyn Sink) {
         let segment = &self.segments[0];
         self.next_line = self.next_line.max(segment.first_line);
-        match open(store, segment, filter) {
+        match open_if_selected(store, segment, filter) {
             Ok(Some((mut blocks, source))) => {
                 let there = blocks.header_at(self.offset).ok().flatten();
                 if there.is_some_and(|header| header.place.first_line == self.next_line) {
@@ -340,7 +350,7 @@ impl LogReader {
             }
         };
         hits.retain(|(index, _)| lines.contains(&(header.place.first_line + *index as u64)));
-        let rest = open.hold(&header, &scanner.batch, hits, share);
+        let rest = open.buffer_hits(&header, &scanner.batch, hits, share);
         (self.next_line, open.next_block) = (rest.unwrap_or(lines.end), rest.and(Some(block)));
     }
 

@@ -49,20 +49,20 @@ impl Parser {
     /// Parses a CRI or Docker record. Returns None if it is in neither format.
     pub fn parse_container<'a>(&mut self, bytes: &'a [u8]) -> Option<Record<'a>> {
         if bytes.first() == Some(&b'{') {
-            return self.docker(bytes);
+            return self.parse_docker(bytes);
         }
         let (time, rest) = split_word(bytes);
         let (stream, rest) = split_word(rest);
         let (tags, text) = split_word(rest);
         let partial = *tags.first()? == b'P';
-        Some(Record { time: self.time(time)?, stream: parse_stream(stream)?, partial, text: text.into() })
+        Some(Record { time: self.parse_time(time)?, stream: parse_stream(stream)?, partial, text: text.into() })
     }
 
-    fn docker(&mut self, bytes: &[u8]) -> Option<Record<'static>> {
+    fn parse_docker(&mut self, bytes: &[u8]) -> Option<Record<'static>> {
         let record: DockerRecord<'_> = serde_json::from_slice(bytes).ok()?;
         let mut text = record.log.into_bytes();
         let partial = text.pop_if(|last| *last == b'\n').is_none();
-        let (time, stream) = (self.time(record.time.as_bytes())?, parse_stream(record.stream.as_bytes())?);
+        let (time, stream) = (self.parse_time(record.time.as_bytes())?, parse_stream(record.stream.as_bytes())?);
         memchr(b'\n', &text).is_none().then(|| Record { time, stream, partial, text: text.into() })
     }
 
@@ -71,11 +71,11 @@ impl Parser {
     pub fn parse_plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
         let first = split_word(bytes).0;
         let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);
-        let time = self.time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });
+        let time = self.parse_time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });
         Record { time, stream: Stream::Stderr, partial: false, text: bytes.into() }
     }
 
-    fn time(&mut self, text: &[u8]) -> Option<i64> {
+    fn parse_time(&mut self, text: &[u8]) -> Option<i64> {
         let (second, rest) = text.split_at_checked(SECOND_BYTES)?;
         let rest = rest.strip_prefix(b".").unwrap_or(rest);
         let (fraction, zone) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());

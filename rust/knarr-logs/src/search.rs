@@ -17,7 +17,7 @@ use crate::filter::Filter;
 use crate::line::{Line, NANOS_PER_SECOND, Source, now};
 use crate::losses::Notice;
 use crate::reader::{self, Progress, READ_TIME_MAX, Reader, ScanResult, Sink};
-use crate::segment::{Blocks, Segment};
+use crate::segment::{BlockReader, Segment};
 use crate::store::Store;
 use crate::tail::ReadMode;
 
@@ -48,7 +48,7 @@ enum Stage {
     Tail {
         segments: Vec<Segment>,
         /// The last segment, and its blocks that are left.
-        open: Option<(Blocks, Vec<(u64, Header)>)>,
+        open: Option<(BlockReader, Vec<(u64, Header)>)>,
         times: Vec<i64>,
         count: usize,
     },
@@ -78,7 +78,7 @@ impl Search {
         let is_idle = loop {
             match self.stage {
                 Stage::New => {
-                    let logs = self.store.logs(|source, _| self.reader.filter.selects_name(source));
+                    let logs = self.store.select_logs(|source, _| self.reader.filter.selects_name(source));
                     self.stage = Stage::CatchUp { logs, turns: 0 };
                 }
                 Stage::CatchUp { .. } => self.catch_up(),
@@ -116,7 +116,7 @@ impl Search {
                 self.output.notice(Notice { source: loss.source.clone(), reason: loss.reason, lines: loss.lines });
             }
         }
-        let mut segments = self.reader.begin(&mut self.output);
+        let mut segments = self.reader.begin_round(&mut self.output);
         segments.sort_by_key(|segment| segment.span.max);
         self.output.since = self.reader.filter.since;
         self.stage =
@@ -139,7 +139,7 @@ impl Search {
         };
         let Some((blocks, headers)) = open else {
             // Skip unreadable segments. The reader reports them later if they are part of the tail.
-            if let Ok(Some((mut blocks, _))) = reader::open(&self.store, segment, filter) {
+            if let Ok(Some((mut blocks, _))) = reader::open_if_selected(&self.store, segment, filter) {
                 let headers = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
                 *open = Some((blocks, headers));
             } else {
@@ -232,7 +232,7 @@ impl Sink for Output {
         // Writing to a Vec cannot fail.
         let _ = write!(out, "{{\"time\":\"{}.{nanos:09}Z\"", self.second.1);
         let known = self.sources.entry(Arc::as_ptr(source).addr());
-        out.extend_from_slice(&known.or_insert_with(|| (source.clone(), fields(source))).1);
+        out.extend_from_slice(&known.or_insert_with(|| (source.clone(), encode_source_fields(source))).1);
         write_field("stream", line.stream.name(), out);
         out.extend(b",\"message\":");
         if let Ok(text) = str::from_utf8(line.text) {
@@ -256,7 +256,7 @@ impl Sink for Output {
     }
 }
 
-fn fields(source: &Source) -> Vec<u8> {
+fn encode_source_fields(source: &Source) -> Vec<u8> {
     let mut out = Vec::new();
     write_field("node", &source.node, &mut out);
     write_field("component", &source.component, &mut out);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::block::{self, HEADER_BYTES, Header, TRAILER_BYTES};
 use crate::cursor::Cursor;
-use crate::files::{read_at, replace};
+use crate::files::{read_at, write_atomically};
 use crate::line::{Source, Span};
 use crate::record::Format;
 
@@ -92,7 +92,7 @@ impl Segment {
         let len = u32::try_from(json.len()).map_err(io::Error::other)?;
         let numbers = [VERSION, len, checksum(VERSION, &json)].map(u32::to_le_bytes);
         let bytes = [MAGIC, numbers.as_flattened(), &json].concat();
-        replace(&id.path(directory), |file| file.write_all(&bytes))?;
+        write_atomically(&id.path(directory), |file| file.write_all(&bytes))?;
         Ok(Segment::empty(id, preamble, bytes.len() as u64))
     }
 
@@ -117,7 +117,7 @@ impl Segment {
         node.clone_into(&mut Arc::make_mut(&mut preamble.source).node);
         let mut segment = Segment::empty(id, &preamble, (FIXED_BYTES + bytes.len()) as u64);
         let len = file.metadata()?.len();
-        let mut blocks = Blocks { file, offset: segment.start, len };
+        let mut blocks = BlockReader { file, offset: segment.start, len };
         if let Some((offset, last)) = blocks.last_intact(&mut bytes)? {
             segment.end_line = last.end_line();
             (segment.span, preamble.cursor) = (last.place.segment_span, last.place.cursor);
@@ -130,13 +130,13 @@ impl Segment {
         Ok(LoadResult::Intact { segment, preamble, cut })
     }
 
-    pub fn lines(&self) -> u64 {
+    pub fn line_count(&self) -> u64 {
         self.end_line.saturating_sub(self.first_line)
     }
 
     /// The size for retention. An empty segment counts as one page: it cannot be evicted, so others would be instead.
     pub fn disk_bytes(&self) -> u64 {
-        if self.lines() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
+        if self.line_count() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
     }
 
     /// The source with all details, from the segment's open file.
@@ -147,9 +147,9 @@ impl Segment {
         Ok(Source { node: self.source.node.clone(), ..Arc::unwrap_or_clone(preamble.source) })
     }
 
-    pub fn blocks(&self, directory: &Path) -> io::Result<Blocks> {
+    pub fn open_blocks(&self, directory: &Path) -> io::Result<BlockReader> {
         let file = File::open(self.id.path(directory))?;
-        Ok(Blocks { len: file.metadata()?.len(), file, offset: self.start })
+        Ok(BlockReader { len: file.metadata()?.len(), file, offset: self.start })
     }
 }
 
@@ -172,14 +172,14 @@ fn checksum(version: u32, preamble: &[u8]) -> u32 {
 }
 
 /// The blocks of an open segment. The file stays the same when the segment is compacted or removed.
-pub(crate) struct Blocks {
+pub(crate) struct BlockReader {
     pub file: File,
     /// The offset of the next block.
     pub offset: u64,
     len: u64,
 }
 
-impl Blocks {
+impl BlockReader {
     /// The next intact header, with its offset.
     pub fn next_header(&mut self) -> io::Result<Option<(u64, Header)>> {
         let (mut bytes, mut len) = (Vec::new(), HEADER_BYTES);
@@ -208,7 +208,7 @@ impl Blocks {
 
     fn is_intact(&self, offset: u64, header: &Header, scratch: &mut Vec<u8>) -> io::Result<bool> {
         self.read_payload(offset, header, scratch)?;
-        Ok(offset + header.block_bytes() <= self.len && header.has_payload(scratch))
+        Ok(offset + header.block_bytes() <= self.len && header.matches_payload(scratch))
     }
 
     fn last_intact(&mut self, scratch: &mut Vec<u8>) -> io::Result<Option<(u64, Header)>> {

@@ -102,7 +102,7 @@ impl Store {
     /// Follows the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
         let phase = if running { Phase::Running } else { Phase::Exited };
-        self.with(|collector| collector.track(path, format, source, phase))
+        self.with_collector(|collector| collector.track(path, format, source, phase))
     }
 
     /// Durably stores the current contents of the files at or below `prefix`. Call it before a rotation.
@@ -115,16 +115,16 @@ impl Store {
         self.drain(prefix, Some(Phase::Removed))
     }
 
-    pub fn forget(&self, prefix: &Path) -> io::Result<()> {
-        self.with(|collector| {
-            collector.forget(prefix);
+    pub fn untrack_removed(&self, prefix: &Path) -> io::Result<()> {
+        self.with_collector(|collector| {
+            collector.untrack_removed(prefix);
             Ok(())
         })
     }
 
     /// Sets the size limit, and removes segments at once if the store exceeds it.
     pub fn set_max_bytes(&self, max_bytes: u64) -> io::Result<()> {
-        self.with(|collector| {
+        self.with_collector(|collector| {
             collector.set_max_bytes(max_bytes);
             collector.remove_excess()
         })
@@ -135,19 +135,19 @@ impl Store {
         Stats {
             disk_bytes: catalog.disk_bytes(),
             segments: catalog.segments().len(),
-            lines: catalog.segments().map(|segment| segment.lines()).sum(),
+            lines: catalog.segments().map(|segment| segment.line_count()).sum(),
             dropped: catalog.losses.totals.clone(),
             problem: self.problem.lock().clone(),
         }
     }
 
-    pub(crate) fn logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
-        self.with(|collector| Ok(collector.logs(which))).unwrap_or_default()
+    pub(crate) fn select_logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+        self.with_collector(|collector| Ok(collector.select_logs(which))).unwrap_or_default()
     }
 
     pub(crate) fn maintain(&self) -> io::Result<()> {
-        self.with(|collector| {
-            collector.shrink();
+        self.with_collector(|collector| {
+            collector.release_buffers();
             collector.remove_expired().and(collector.remove_excess()).and(collector.save_losses())
         })
     }
@@ -158,7 +158,7 @@ impl Store {
         while stop.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
             let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL);
             if is_due || backlog.is_empty() || polled.elapsed() >= POLL_INTERVAL {
-                backlog.add(self.logs(|_, phase| phase == Phase::Running || is_due));
+                backlog.add(self.select_logs(|_, phase| phase == Phase::Running || is_due));
                 polled = Instant::now();
             }
             let round = catch_unwind(AssertUnwindSafe(|| {
@@ -181,10 +181,10 @@ impl Store {
         /// Stop after 4 GiB, so that a writer that outpaces the collector cannot block the caller forever.
         const TURNS_MAX: usize = 1024;
         let mut result = Ok(());
-        for path in self.with(|collector| Ok(collector.paths(prefix))).unwrap_or_default() {
+        for path in self.with_collector(|collector| Ok(collector.paths_below(prefix))).unwrap_or_default() {
             let drain_one = || {
                 if let Some(phase) = phase {
-                    self.with(|collector| {
+                    self.with_collector(|collector| {
                         collector.set_phase(&path, phase);
                         Ok(())
                     })?;
@@ -194,7 +194,7 @@ impl Store {
                         break;
                     }
                 }
-                self.with(|collector| collector.seal(&path))
+                self.with_collector(|collector| collector.seal(&path))
             };
             result = result.and(drain_one());
         }
@@ -203,9 +203,9 @@ impl Store {
 
     /// Stores the next lines of one log. Returns whether it has more.
     pub(crate) fn collect_turn(&self, path: &Path, chance: ReadMode) -> io::Result<bool> {
-        self.with(|collector| {
+        self.with_collector(|collector| {
             let mut steps = (0..STEPS_PER_TURN).map(|_| {
-                let more = collector.step(path, chance);
+                let more = collector.collect_chunk(path, chance);
                 // If the disk is too full for this, the next step or the maintenance reports it.
                 let _ = collector.remove_excess();
                 more
@@ -216,7 +216,7 @@ impl Store {
         })
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Collector) -> io::Result<T>) -> io::Result<T> {
+    fn with_collector<T>(&self, work: impl FnOnce(&mut Collector) -> io::Result<T>) -> io::Result<T> {
         let mut guard = self.collector.lock();
         let result = guard.as_mut().ok_or_else(|| io::Error::other("the log store is closed"));
         let result = result.and_then(|(collector, _)| work(collector));

@@ -11,7 +11,7 @@ use memchr::{memchr, memchr_iter, memrchr};
 
 use crate::block::Batch;
 use crate::cursor::{Cursor, Position};
-use crate::files::{LogFile, generations, read_at};
+use crate::files::{LogFile, open_log_files, read_at};
 use crate::line::{LINE_BYTES_MAX, Line, NANOS_PER_SECOND, Stream, now};
 use crate::record::{Format, Parser, Record};
 use crate::spool::Spool;
@@ -33,7 +33,7 @@ struct PartialLine {
 }
 
 impl PartialLine {
-    fn end(&self, stream: Stream, batch: &mut Batch) {
+    fn flush_into(&self, stream: Stream, batch: &mut Batch) {
         let text = self.text.read();
         let line = truncate_line(self.time, stream, &text);
         batch.push(Line { truncated: line.truncated || text.len() < self.text.len(), ..line });
@@ -68,7 +68,7 @@ pub(crate) enum ReadMode {
 
 /// The result of one read, beside its lines.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub(crate) struct ReadOutcome {
     /// There is more to read right now.
     pub more: bool,
     /// A file was removed before its end was read.
@@ -116,12 +116,12 @@ impl Tail {
         chance: ReadMode,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
-    ) -> io::Result<Outcome> {
-        let mut outcome = Outcome::default();
+    ) -> io::Result<ReadOutcome> {
+        let mut outcome = ReadOutcome::default();
         let stat = fs::metadata(&self.path).ok().map(|now| (now.ino(), now.len(), now.mtime(), now.mtime_nsec()));
         if stat.is_none() || stat != self.unchanged || phase == Phase::Removed {
             self.unchanged = None;
-            let files = self.locate(batch, &mut outcome)?;
+            let files = self.locate_files(batch, &mut outcome)?;
             if let Some(file) = files.first() {
                 let before = self.at;
                 self.read_chunk(file, buffer, batch, &mut outcome)?;
@@ -140,7 +140,7 @@ impl Tail {
             self.unchanged = stat;
         }
         if phase != Phase::Running {
-            self.end_partials(batch, |_| true);
+            self.flush_partial_lines(batch, |_| true);
         }
         Ok(outcome)
     }
@@ -157,7 +157,7 @@ impl Tail {
     }
 
     /// The file to read from, and the newer ones.
-    fn locate(&mut self, batch: &mut Batch, outcome: &mut Outcome) -> io::Result<Vec<LogFile>> {
+    fn locate_files(&mut self, batch: &mut Batch, outcome: &mut ReadOutcome) -> io::Result<Vec<LogFile>> {
         if let Some(at) = self.at
             && let Some(current) = LogFile::open(&self.path)?
             && current.id == at.file
@@ -165,14 +165,14 @@ impl Tail {
         {
             return Ok(vec![current]);
         }
-        let mut files = generations(&self.path)?;
+        let mut files = open_log_files(&self.path)?;
         if let Some(index) = self.at.and_then(|at| index_of(&files, at)) {
             return Ok(files.split_off(index));
         }
         if files.is_empty() {
             return Ok(files);
         }
-        self.end_partials(batch, |_| true);
+        self.flush_partial_lines(batch, |_| true);
         let positions = self.cursor().positions;
         let places = positions.map(|position| index_of(&files, position).map(|index| (index, position.offset)));
         for (index, state) in self.streams.iter_mut().enumerate() {
@@ -193,7 +193,7 @@ impl Tail {
         file: &LogFile,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
-        outcome: &mut Outcome,
+        outcome: &mut ReadOutcome,
     ) -> io::Result<()> {
         let start = self.offset();
         let left = usize::try_from(file.len.saturating_sub(start)).unwrap_or(usize::MAX);
@@ -201,30 +201,30 @@ impl Tail {
         if let Some(last) = memrchr(b'\n', buffer) {
             let mut begin = 0;
             for end in memchr_iter(b'\n', &buffer[..=last]) {
-                self.take(file, &buffer[begin..end], start + end as u64 + 1, batch, outcome);
+                self.consume_record(file, &buffer[begin..end], start + end as u64 + 1, batch, outcome);
                 begin = end + 1;
             }
         } else if left > CHUNK_BYTES
             && let Some(end) = next_newline(file, start, buffer)?
         {
-            self.take_long(file, end, buffer, batch, outcome)?;
+            self.consume_long_record(file, end, buffer, batch, outcome)?;
             self.at = Some(Position { file: file.id, offset: end + 1 });
         }
         Ok(())
     }
 
     /// Reads the record that ends at `end`, up to the length limit of a line.
-    fn take_long(
+    fn consume_long_record(
         &mut self,
         file: &LogFile,
         end: u64,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
-        outcome: &mut Outcome,
+        outcome: &mut ReadOutcome,
     ) -> io::Result<()> {
         let len = usize::try_from(end - self.offset()).unwrap_or(usize::MAX);
         read_at(&file.file, self.offset(), len.min(LINE_BYTES_MAX + RECORD_HEAD_BYTES), buffer)?;
-        self.take(file, buffer, end, batch, outcome);
+        self.consume_record(file, buffer, end, batch, outcome);
         Ok(())
     }
 
@@ -235,15 +235,15 @@ impl Tail {
         next: Option<&LogFile>,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
-        outcome: &mut Outcome,
+        outcome: &mut ReadOutcome,
     ) -> io::Result<()> {
         if self.offset() < file.len {
-            self.take_long(file, file.len, buffer, batch, outcome)?;
+            self.consume_long_record(file, file.len, buffer, batch, outcome)?;
         }
         if let Some(next) = next {
             // A line may continue in the next file. End lines that began in the previous file, which is about to be
             // removed.
-            self.end_partials(batch, |partial| partial.start.file != file.id);
+            self.flush_partial_lines(batch, |partial| partial.start.file != file.id);
             for state in &mut self.streams {
                 state.stored_to.take_if(|position| position.file == file.id);
             }
@@ -254,7 +254,7 @@ impl Tail {
     }
 
     /// Consumes the record at the current position, and advances the position to `end`.
-    fn take(&mut self, file: &LogFile, bytes: &[u8], end: u64, batch: &mut Batch, outcome: &mut Outcome) {
+    fn consume_record(&mut self, file: &LogFile, bytes: &[u8], end: u64, batch: &mut Batch, outcome: &mut ReadOutcome) {
         let start = Position { file: file.id, offset: self.offset() };
         self.at = Some(Position { file: file.id, offset: end });
         for state in &mut self.streams {
@@ -271,21 +271,21 @@ impl Tail {
         self.time = record.time;
         let state = &mut self.streams[record.stream as usize];
         if state.stored_to.is_none() {
-            state.join(start, &record, batch);
+            state.append_record(start, &record, batch);
         }
     }
 
-    fn end_partials(&mut self, batch: &mut Batch, which: impl Fn(&PartialLine) -> bool) {
+    fn flush_partial_lines(&mut self, batch: &mut Batch, which: impl Fn(&PartialLine) -> bool) {
         for (state, stream) in self.streams.iter_mut().zip([Stream::Stdout, Stream::Stderr]) {
             if let Some(partial) = state.partial.take_if(|partial| which(partial)) {
-                partial.end(stream, batch);
+                partial.flush_into(stream, batch);
             }
         }
     }
 }
 
 impl StreamState {
-    fn join(&mut self, start: Position, record: &Record<'_>, batch: &mut Batch) {
+    fn append_record(&mut self, start: Position, record: &Record<'_>, batch: &mut Batch) {
         if self.discarding {
             self.discarding = record.partial;
         } else if self.partial.is_none() && !record.partial {
@@ -295,7 +295,7 @@ impl StreamState {
                 self.partial.get_or_insert_with(|| PartialLine { start, time: record.time, text: Spool::default() });
             partial.text.push(&record.text);
             if !record.partial || partial.text.len() > LINE_BYTES_MAX {
-                partial.end(record.stream, batch);
+                partial.flush_into(record.stream, batch);
                 (self.partial, self.discarding) = (None, record.partial);
             }
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::block::{Batch, BlockPosition, Decoder, Encoder};
 use crate::cursor::Cursor;
-use crate::files::{read_at, replace};
+use crate::files::{read_at, write_atomically};
 use crate::line::Source;
 use crate::segment::{Preamble, Segment, SegmentId};
 
@@ -35,7 +35,7 @@ pub(crate) struct Writer {
 impl Writer {
     pub fn new(preamble: Preamble, segment: Segment) -> Writer {
         // Assume that blocks written before a restart are small, so that `seal` compacts them.
-        let small_blocks = segment.lines().min(2);
+        let small_blocks = segment.line_count().min(2);
         Writer { preamble, segment, small_blocks, small_bytes: 0 }
     }
 
@@ -65,7 +65,7 @@ impl Writer {
         if self.small_blocks > 1 {
             self.compact(directory, encoder);
         }
-        if self.segment.lines() == 0 {
+        if self.segment.line_count() == 0 {
             return Ok(());
         }
         OpenOptions::new().write(true).open(self.segment.id.path(directory))?.sync_data()
@@ -85,7 +85,7 @@ impl Writer {
     fn compact(&mut self, directory: &Path, encoder: &mut Encoder) {
         (self.small_blocks, self.small_bytes) = (0, 0);
         let mut len = 0;
-        let written = replace(&self.segment.id.path(directory), |file| {
+        let written = write_atomically(&self.segment.id.path(directory), |file| {
             copy_merged(&self.segment, directory, encoder, file)?;
             len = file.metadata()?.len();
             file.sync_data()
@@ -98,7 +98,7 @@ impl Writer {
 
 fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: &mut impl Write) -> io::Result<()> {
     let damaged = || io::Error::from(io::ErrorKind::InvalidData);
-    let mut blocks = segment.blocks(directory)?;
+    let mut blocks = segment.open_blocks(directory)?;
     let (mut bytes, mut decoder, mut batch, mut merged) =
         (Vec::new(), Decoder::default(), Batch::default(), Batch::default());
     read_at(&blocks.file, 0, segment.start as usize, &mut bytes)?;

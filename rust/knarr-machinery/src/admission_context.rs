@@ -13,7 +13,7 @@ use crate::registry::KindEntry;
 pub(crate) struct AdmissionContext<'m>(pub &'m Machinery);
 
 impl AdmissionContext<'_> {
-    fn entry(&self, kind: &Kind) -> Option<Arc<KindEntry>> {
+    fn find_entry(&self, kind: &Kind) -> Option<Arc<KindEntry>> {
         self.0.registry().iter().find(|entry| resource_and_kind(&entry.compiled).1 == *kind).cloned()
     }
 }
@@ -25,7 +25,7 @@ impl Cluster for AdmissionContext<'_> {
 
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let registry = self.0.registry();
-        let entry = registry.stored(group, plural)?;
+        let entry = registry.find_storage_version(group, plural)?;
         let key = entry.key(namespace, name);
         let record = self.0.get_record(&key).ok()??;
         self.0.parsed.get(entry, &key, &record).ok()
@@ -36,7 +36,7 @@ impl Cluster for AdmissionContext<'_> {
     }
 
     fn resource_of(&self, kind: &Kind) -> Option<(Resource, bool)> {
-        let entry = self.entry(kind)?;
+        let entry = self.find_entry(kind)?;
         Some((resource_and_kind(&entry.compiled).0, entry.compiled.namespaced))
     }
 
@@ -60,7 +60,7 @@ impl Cluster for AdmissionContext<'_> {
         if api_version == to.api_version() {
             return object.clone();
         }
-        let converted = self.entry(to).map(|entry| entry.forms.convert(&entry.compiled, object, api_version));
+        let converted = self.find_entry(to).map(|entry| entry.forms.convert(&entry.compiled, object, api_version));
         with_type_meta(to, converted.as_ref().unwrap_or(object))
     }
 }

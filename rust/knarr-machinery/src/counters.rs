@@ -17,7 +17,7 @@ use crate::registry::KindEntry;
 use crate::released_usage::ReleasedUsage;
 use crate::status::Status;
 use crate::write::allocate::key_of;
-use crate::write::commit::{ExtraOps, Reads};
+use crate::write::commit::{ExtraOps, ReadSet};
 use crate::write::count::counter_value;
 
 /// Writes the current counter values to all objects that report them. Only the leader does this.
@@ -26,11 +26,11 @@ pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
     if !standing.leads {
         return;
     }
-    let reads = Reads { term: Some(standing.term), ..Reads::default() };
+    let reads = ReadSet { term: Some(standing.term), ..ReadSet::default() };
     let registry = machinery.registry();
     for entry in registry.iter() {
         let Some(behavior) = entry.compiled.behavior().filter(|behavior| behavior.reports_counters()) else { continue };
-        for (key, record) in records(machinery, entry, "").unwrap_or_default() {
+        for (key, record) in read_records(machinery, entry, "").unwrap_or_default() {
             // Objects that changed meanwhile, or that the store refused, are tried again in a second.
             let _ = publish_object_usage(machinery, entry, behavior, (&key, &record), &reads).await;
         }
@@ -38,7 +38,7 @@ pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
 }
 
 /// The objects of a kind, in all namespaces or one.
-pub(crate) fn records(
+pub(crate) fn read_records(
     machinery: &Machinery,
     entry: &KindEntry,
     namespace: &str,
@@ -57,16 +57,16 @@ async fn publish_object_usage(
     entry: &KindEntry,
     behavior: &dyn Behavior,
     (key, record): (&Bytes, &Record),
-    reads: &Reads,
+    reads: &ReadSet,
 ) -> Result<(), Status> {
     let object = machinery.parsed.get(entry, key, record)?;
     let names = behavior.counters(&object);
-    let lapsed = lapsed(machinery, entry, key, &object)?;
+    let lapsed = released_usage_of(machinery, entry, key, &object)?;
     let mut missing = Vec::new();
     let mut counters = Vec::with_capacity(names.len());
     for name in names {
         match machinery.get_record(&key_of(&name))? {
-            Some(record) => counters.push(counter_value(&record).saturating_sub(lapsed.of(&name)).max(0)),
+            Some(record) => counters.push(counter_value(&record).saturating_sub(lapsed.amount_for(&name)).max(0)),
             None => missing.push(name),
         }
     }
@@ -98,14 +98,14 @@ fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) 
 }
 
 /// Returns the usage that terminating pods have released from this object's counters.
-fn lapsed(
+fn released_usage_of(
     machinery: &Machinery,
     teller: &KindEntry,
     key: &Bytes,
     object: &Arc<Value>,
 ) -> Result<ReleasedUsage, Status> {
     let registry = machinery.registry();
-    let Some(pods) = registry.stored("", "pods") else { return Ok(ReleasedUsage::default()) };
+    let Some(pods) = registry.find_storage_version("", "pods") else { return Ok(ReleasedUsage::default()) };
     let (namespace, name) = teller.split_key(key);
     let read = Read::new(&teller.compiled.group, &teller.compiled.plural, namespace, name);
     machinery.released_usage(
@@ -130,14 +130,14 @@ async fn initialize_counters(
     let mut sums: BTreeMap<String, i64> = missing.into_iter().map(|name| (name, 0)).collect();
     let user = User::default();
     let registry = machinery.registry();
-    for entry in registry.iter().filter(|entry| entry.compiled.namespaced && entry.compiled.is_stored()) {
+    for entry in registry.iter().filter(|entry| entry.compiled.namespaced && entry.compiled.is_storage_version()) {
         let request = create_request(entry, namespace, &user);
         let reads = entry.compiled.admission_reads(Pass::Count, &request, &Value::Null);
         if !reads.iter().any(|read| read.group == *group && read.resource == *plural) {
             continue;
         }
-        for (_, record) in records(machinery, entry, namespace)? {
-            let value = object::with_metadata(entry, &record.value, record.mod_revision)?;
+        for (_, record) in read_records(machinery, entry, namespace)? {
+            let value = object::decode_for_metadata(entry, &record.value, record.mod_revision)?;
             for count in entry.compiled.plugins().flat_map(|plugin| plugin.counts(&request, &value, &found)) {
                 if let Some(sum) = sums.get_mut(&count.counter) {
                     *sum = sum.saturating_add(count.amount);

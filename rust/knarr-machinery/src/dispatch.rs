@@ -23,7 +23,7 @@ impl Machinery {
         let kind = Arc::clone(&request.kind);
         let answered = self.try_handle(request).await;
         let mut response =
-            answered.unwrap_or_else(|status| answer::status(&status, accept, pretty, status.warnings.clone()));
+            answered.unwrap_or_else(|status| answer::status_response(&status, accept, pretty, status.warnings.clone()));
         if !kind.compiled.deprecation.is_empty() {
             response.warn(&kind.compiled.deprecation);
         }
@@ -58,7 +58,8 @@ impl Machinery {
         }
         if let (Some(creates), Verb::Create) = (&compiled.creates, request.verb) {
             let registry = self.registry();
-            let entry = registry.stored(&creates.group, &creates.plural).ok_or_else(Status::no_such_path)?;
+            let entry =
+                registry.find_storage_version(&creates.group, &creates.plural).ok_or_else(Status::no_such_path)?;
             return subresource::create(self, request, entry, &creates.subresource).await;
         }
         if !request.subresource.is_empty() {
@@ -75,14 +76,14 @@ impl Machinery {
             Verb::Update => update::update(self, request).await,
             Verb::Patch => patch::patch(self, request).await,
             Verb::Delete => delete::delete(self, request).await,
-            Verb::DeleteCollection => delete::collection(self, request).await,
+            Verb::DeleteCollection => delete::delete_collection(self, request).await,
         }
     }
 
     /// The timer for everything here. Call it once a second. It ends watches and sends bookmarks, drops unused cached
     /// lists, deletes expired objects, and updates objects that show counters.
     pub fn tick(self: &Arc<Self>) -> BoxFuture<()> {
-        let second = self.second();
+        let second = self.now_seconds();
         if self.store.standing().serves {
             self.served.store(second, Ordering::Relaxed);
         } else if second >= self.served.load(Ordering::Relaxed) + LEADERLESS_SECONDS {
@@ -94,7 +95,7 @@ impl Machinery {
         self.lists.tick(second);
         let machinery = Arc::clone(self);
         Box::pin(async move {
-            expiry::sweep(&machinery).await;
+            expiry::remove_expired(&machinery).await;
             counters::publish_usage(&machinery).await;
         })
     }

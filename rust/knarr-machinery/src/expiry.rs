@@ -11,14 +11,14 @@ use knarr_store::KeySpace;
 use crate::live_bytes::{EVENTS, namespace_of};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::write::commit::{ExtraOps, Reads};
+use crate::write::commit::{ExtraOps, ReadSet};
 
 /// Objects per read.
-const PAGE: usize = 512;
+const PAGE_OBJECTS: usize = 512;
 
 /// Removes expired objects, if a check is due.
-pub(crate) async fn sweep(machinery: &Arc<Machinery>) {
-    let second = machinery.second();
+pub(crate) async fn remove_expired(machinery: &Arc<Machinery>) {
+    let second = machinery.now_seconds();
     let revision = machinery.store.revision(KeySpace::Cluster);
     let registry = machinery.registry();
     let mortal =
@@ -31,21 +31,27 @@ pub(crate) async fn sweep(machinery: &Arc<Machinery>) {
     if !standing.leads {
         return;
     }
-    let reads = Reads { term: Some(standing.term), ..Reads::default() };
+    let reads = ReadSet { term: Some(standing.term), ..ReadSet::default() };
     for entry in mortal() {
         let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { BTreeMap::new() };
         let aged = due.get(&entry.compiled.lifetime_seconds).copied();
         if aged.is_some() || !surplus.is_empty() {
-            remove(machinery, entry, |key| aged.max(surplus.get(namespace_of(key)).copied()), &reads).await;
+            remove_written_before(machinery, entry, |key| aged.max(surplus.get(namespace_of(key)).copied()), &reads)
+                .await;
         }
     }
 }
 
 /// Removes the objects of a kind whose last write was at revision `due(key)` or before.
-async fn remove(machinery: &Arc<Machinery>, entry: &KindEntry, due: impl Fn(&[u8]) -> Option<Revision>, reads: &Reads) {
+async fn remove_written_before(
+    machinery: &Arc<Machinery>,
+    entry: &KindEntry,
+    due: impl Fn(&[u8]) -> Option<Revision>,
+    reads: &ReadSet,
+) {
     let (mut from, to) = entry.range("");
     loop {
-        let Ok((page, _)) = machinery.store.range(KeySpace::Cluster, &from, &to, None, PAGE) else { return };
+        let Ok((page, _)) = machinery.store.range(KeySpace::Cluster, &from, &to, None, PAGE_OBJECTS) else { return };
         let Some((last, _)) = page.records.last() else { return };
         let mut next = last.to_vec();
         next.push(0);

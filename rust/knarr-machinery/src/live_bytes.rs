@@ -67,14 +67,14 @@ pub(crate) struct LiveBytes {
 
 impl LiveBytes {
     pub fn of_events(store: &dyn Store) -> Arc<Self> {
-        Self::follow(store, true, EVENTS, EVENTS_END)
+        Self::scan_and_subscribe(store, true, EVENTS, EVENTS_END)
     }
 
     pub fn of_objects(store: &dyn Store) -> Arc<Self> {
-        Self::follow(store, false, b"\0", b"\xff")
+        Self::scan_and_subscribe(store, false, b"\0", b"\xff")
     }
 
-    fn follow(store: &dyn Store, counts_events: bool, from: &[u8], to: &[u8]) -> Arc<Self> {
+    fn scan_and_subscribe(store: &dyn Store, counts_events: bool, from: &[u8], to: &[u8]) -> Arc<Self> {
         let counter = Arc::new(Self { counts_events, state: Mutex::default() });
         store.subscribe(counter.clone());
         loop {
@@ -86,7 +86,7 @@ impl LiveBytes {
                 state.0
             };
             let walk = store.visit(KeySpace::Cluster, from, to, Some(revision), &mut |key, record| {
-                if counter.counts(key) {
+                if counter.tracks_key(key) {
                     counter.state.lock().1.add(key, record, 1);
                 }
                 true
@@ -97,7 +97,7 @@ impl LiveBytes {
         }
     }
 
-    fn counts(&self, key: &[u8]) -> bool {
+    fn tracks_key(&self, key: &[u8]) -> bool {
         key.starts_with(EVENTS) == self.counts_events
     }
 
@@ -110,14 +110,14 @@ impl LiveBytes {
     }
 
     /// The bytes that marking all objects of a namespace for deletion may add.
-    pub fn deletion_marks(&self, namespace: &[u8]) -> usize {
+    pub fn deletion_mark_bytes(&self, namespace: &[u8]) -> usize {
         self.state.lock().1.namespaces.get(namespace).map_or(0, |sum| usize::try_from(sum.mark_bytes).unwrap_or(0))
     }
 }
 
 impl Sink for LiveBytes {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
-        if space != KeySpace::Cluster || !changes.iter().any(|change| self.counts(&change.key)) {
+        if space != KeySpace::Cluster || !changes.iter().any(|change| self.tracks_key(&change.key)) {
             return;
         }
         let (counted, sums) = &mut *self.state.lock();
@@ -125,7 +125,7 @@ impl Sink for LiveBytes {
             return;
         }
         *counted = revision;
-        for change in changes.iter().filter(|change| self.counts(&change.key)) {
+        for change in changes.iter().filter(|change| self.tracks_key(&change.key)) {
             change.record.iter().for_each(|record| sums.add(&change.key, record, 1));
             change.previous.iter().for_each(|record| sums.add(&change.key, record, -1));
         }

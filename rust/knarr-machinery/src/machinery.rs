@@ -16,12 +16,12 @@ use knarr_value::{Str, Value};
 use knarr_watch::Hub;
 use parking_lot::Mutex;
 
-use crate::cache::ages::Ages;
-use crate::cache::configured::Configurations;
+use crate::cache::ages::RevisionAges;
+use crate::cache::configured::AdmissionConfigCache;
 use crate::cache::encoded::EncodingCache;
 use crate::cache::lists::ListCache;
 use crate::cache::reads::ObjectCache;
-use crate::cache::renewals::Renewals;
+use crate::cache::renewals::RenewalCache;
 use crate::conversion::Conversions;
 use crate::encode::object;
 use crate::hooks::{Guard, Hooks, Webhooks};
@@ -50,17 +50,17 @@ pub struct Machinery {
     pub(crate) guard: OnceLock<Arc<dyn Guard>>,
     webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>,
     pub(crate) conversions: Arc<Conversions>,
-    configurations: Arc<Configurations>,
+    configurations: Arc<AdmissionConfigCache>,
     rng: Arc<Mutex<Box<dyn Rng>>>,
     registry: ArcSwap<Registry>,
-    pub(crate) ages: Ages,
+    pub(crate) ages: RevisionAges,
     pub(crate) quota: Quota,
     pub(crate) terminating: Arc<TerminatingPods>,
     /// Cached protobuf encodings of objects.
     pub(crate) messages: EncodingCache,
     pub(crate) parsed: ObjectCache,
     pub(crate) lists: ListCache,
-    pub(crate) renewals: Renewals,
+    pub(crate) renewals: RenewalCache,
     /// Serializes writers of the registry; readers never wait.
     changing: Mutex<()>,
     /// The last second of the clock in which the cluster had a leader.
@@ -69,7 +69,7 @@ pub struct Machinery {
 
 impl Machinery {
     pub fn new(parts: Parts) -> Arc<Self> {
-        let configurations = Configurations::new();
+        let configurations = AdmissionConfigCache::new();
         parts.store.subscribe(configurations.clone());
         let (webhooks, rng) = (Arc::default(), Arc::new(Mutex::new(parts.rng)));
         Arc::new(Self {
@@ -86,11 +86,11 @@ impl Machinery {
             configurations,
             rng,
             registry: ArcSwap::from_pointee(Registry::default()),
-            ages: Ages::default(),
+            ages: RevisionAges::default(),
             messages: EncodingCache::new(PROTOBUF_CACHE_BYTES_MAX),
             parsed: ObjectCache::default(),
             lists: ListCache::default(),
-            renewals: Renewals::default(),
+            renewals: RenewalCache::default(),
             changing: Mutex::new(()),
             served: AtomicU64::new(0),
         })
@@ -104,14 +104,14 @@ impl Machinery {
         let mut left = self.registry();
         for kind in &kinds {
             if let Some(old) = left.find(&kind.group, &kind.version, &kind.plural).cloned() {
-                left = self.without(&left, &old);
+                left = self.unregister_kind(&left, &old);
             }
         }
         let mut registry = Registry::clone(&left);
         let mut added = Vec::with_capacity(kinds.len());
         for kind in kinds {
-            let entry = self.entry(Arc::new(kind), &registry);
-            registry = registry.with(Arc::clone(&entry));
+            let entry = self.register_kind(Arc::new(kind), &registry);
+            registry = registry.with_kind(Arc::clone(&entry));
             added.push(entry);
         }
         self.install_registry(registry, &added);
@@ -124,7 +124,7 @@ impl Machinery {
         let _changing = self.changing.lock();
         let registry = self.registry();
         let Some(old) = registry.find(group, version, plural) else { return false };
-        self.install_registry(Registry::clone(&self.without(&registry, old)), std::slice::from_ref(old));
+        self.install_registry(Registry::clone(&self.unregister_kind(&registry, old)), std::slice::from_ref(old));
         true
     }
 
@@ -139,19 +139,19 @@ impl Machinery {
     }
 
     /// Returns the registry without `old`, and re-registers the kind's other versions with the hub.
-    fn without(&self, registry: &Registry, old: &Arc<KindEntry>) -> Arc<Registry> {
+    fn unregister_kind(&self, registry: &Registry, old: &Arc<KindEntry>) -> Arc<Registry> {
         self.hub.unregister(old.resource);
-        let mut left = registry.without(old);
+        let mut left = registry.without_kind(old);
         let others: Vec<_> = left.iter().filter(|other| other.prefix == old.prefix).cloned().collect();
         for other in others {
-            let entry = self.entry(Arc::clone(&other.compiled), &left);
-            left = left.with(entry);
+            let entry = self.register_kind(Arc::clone(&other.compiled), &left);
+            left = left.with_kind(entry);
         }
         Arc::new(left)
     }
 
     /// Registers a kind with the hub, builds its index from the stored objects, and returns its entry.
-    fn entry(&self, compiled: Arc<CompiledKind>, registry: &Registry) -> Arc<KindEntry> {
+    fn register_kind(&self, compiled: Arc<CompiledKind>, registry: &Registry) -> Arc<KindEntry> {
         let prefix = KindEntry::prefix_of(&compiled);
         // Watchers are looked up by these fields. All other selectable fields are compared one by one.
         let indexed: Vec<Str> = compiled
@@ -162,7 +162,7 @@ impl Machinery {
         let indexed: Vec<&str> = indexed.iter().map(Str::as_str).collect();
         let resource = self.hub.register(prefix.clone(), &indexed);
         if indexed.contains(&INDEXED_FIELD) {
-            self.hub.index(resource, INDEXED_FIELD);
+            self.hub.add_index(resource, INDEXED_FIELD);
         }
         let forms = registry.iter().find(|other| other.prefix == prefix).map(|other| Arc::clone(&other.forms));
         Arc::new(KindEntry::new(compiled, resource, prefix, registry.generation(), forms.unwrap_or_default()))
@@ -178,7 +178,12 @@ impl Machinery {
         self.webhooks.get_or_init(|| webhooks);
     }
 
-    pub(crate) async fn post(&self, target: &Arc<Target>, body: Bytes, timeout: Duration) -> Result<Bytes, String> {
+    pub(crate) async fn post_to_webhook(
+        &self,
+        target: &Arc<Target>,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, String> {
         match self.webhooks.get() {
             Some(webhooks) => webhooks.post(Arc::clone(target), body, timeout).await,
             None => Err("this server calls no webhooks".to_owned()),
@@ -244,15 +249,15 @@ impl Machinery {
     /// lookups, such as bound tokens and node addresses; it never waits.
     pub fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Value> {
         let registry = self.registry.load();
-        let entry = registry.stored(group, plural)?;
+        let entry = registry.find_storage_version(group, plural)?;
         let record = self.store.get(KeySpace::Cluster, &entry.key(namespace, name), None).ok()??;
-        object::value(entry, &record).ok()
+        object::decode_record(entry, &record).ok()
     }
 
     /// All current objects of a kind, or those of one namespace.
     pub fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Result<Vec<Arc<Value>>, Status> {
         let registry = self.registry.load();
-        let Some(entry) = registry.stored(group, plural) else { return Ok(Vec::new()) };
+        let Some(entry) = registry.find_storage_version(group, plural) else { return Ok(Vec::new()) };
         let (from, to) = entry.range(namespace);
         let mut records = Vec::new();
         self.store
@@ -265,12 +270,12 @@ impl Machinery {
     }
 
     /// The current objects of a kind that are bound to a node.
-    pub fn read_bound(&self, group: &str, plural: &str, node: &str) -> Vec<Value> {
+    pub fn read_bound_to_node(&self, group: &str, plural: &str, node: &str) -> Vec<Value> {
         let registry = self.registry.load();
-        let Some(entry) = registry.stored(group, plural) else { return Vec::new() };
+        let Some(entry) = registry.find_storage_version(group, plural) else { return Vec::new() };
         let keys = self.hub.keys(entry.resource, INDEXED_FIELD, node);
         let records = keys.iter().filter_map(|key| self.store.get(KeySpace::Cluster, key, None).ok()?);
-        records.filter_map(|record| object::value(entry, &record).ok()).collect()
+        records.filter_map(|record| object::decode_record(entry, &record).ok()).collect()
     }
 
     /// Waits until everything that was acknowledged before the call is applied. Errors: 503 if there is no leader.
@@ -323,12 +328,12 @@ impl Machinery {
     }
 
     /// The number of updates served by the renewal fast path.
-    pub fn renewals(&self) -> u64 {
+    pub fn fast_renewal_count(&self) -> u64 {
         self.renewals.count.load(Ordering::Relaxed)
     }
 
     /// The monotonic clock, in whole seconds.
-    pub(crate) fn second(&self) -> u64 {
+    pub(crate) fn now_seconds(&self) -> u64 {
         self.clock.now().0 / 1_000_000_000
     }
 

@@ -60,7 +60,7 @@ impl Drop for PendingBytes<'_> {
     }
 }
 
-pub(crate) fn step(quota: usize) -> usize {
+pub(crate) fn reserve_step_bytes(quota: usize) -> usize {
     (quota / 16).max(STEP_BYTES_MIN)
 }
 
@@ -79,10 +79,10 @@ impl Quota {
     }
 
     /// Updates and returns the usage at which the reserve begins.
-    pub fn floor(&self, usage: &QuotaUsage) -> usize {
+    pub fn update_reserve_floor(&self, usage: &QuotaUsage) -> usize {
         let known = self.floor.load(Ordering::Relaxed);
         // Raise the floor if usage is beyond the reserve: this member caught up, or another has no quota.
-        let outgrown = usage.used > known.saturating_add(5 * step(usage.quota));
+        let outgrown = usage.used > known.saturating_add(5 * reserve_step_bytes(usage.quota));
         let floor = if outgrown { usage.used } else { known.min(usage.used) }.max(usage.quota);
         if floor != known {
             self.floor.store(floor, Ordering::Relaxed);

@@ -72,8 +72,8 @@ impl KindEntry {
     }
 
     /// Returns the selectable fields to store in a record. The name is not among them.
-    pub(crate) fn selectable(&self, value: &Value) -> Vec<(Str, Str)> {
-        let mut fields = self.compiled.selectable(value);
+    pub(crate) fn selectable_fields(&self, value: &Value) -> Vec<(Str, Str)> {
+        let mut fields = self.compiled.selectable_values(value);
         fields.retain(|(field, _)| !field.starts_with("metadata."));
         fields
     }
@@ -165,9 +165,13 @@ impl Registry {
     }
 
     /// Finds the storage version of a resource, or else any served version.
-    pub fn stored(&self, group: &str, plural: &str) -> Option<&Arc<KindEntry>> {
+    pub fn find_storage_version(&self, group: &str, plural: &str) -> Option<&Arc<KindEntry>> {
         let of = |entry: &&Arc<KindEntry>| entry.compiled.group == group && entry.compiled.plural == plural;
-        self.all.iter().filter(of).find(|entry| entry.compiled.is_stored()).or_else(|| self.all.iter().find(of))
+        self.all
+            .iter()
+            .filter(of)
+            .find(|entry| entry.compiled.is_storage_version())
+            .or_else(|| self.all.iter().find(of))
     }
 
     /// Iterates over the kinds in the order in which they were added.
@@ -181,7 +185,7 @@ impl Registry {
         self.generation
     }
 
-    pub(crate) fn without(&self, old: &Arc<KindEntry>) -> Self {
+    pub(crate) fn without_kind(&self, old: &Arc<KindEntry>) -> Self {
         let others = |known: &HashMap<(Str, Str, Str), Arc<KindEntry>>| {
             known
                 .iter()
@@ -197,7 +201,7 @@ impl Registry {
         }
     }
 
-    pub(crate) fn with(&self, entry: Arc<KindEntry>) -> Self {
+    pub(crate) fn with_kind(&self, entry: Arc<KindEntry>) -> Self {
         let compiled = &entry.compiled;
         let path = (compiled.group.clone(), compiled.version.clone(), compiled.plural.clone());
         let kind = (compiled.group.clone(), compiled.version.clone(), compiled.kind.clone());

@@ -22,7 +22,7 @@ pub(crate) struct ReleasedUsage {
 }
 
 impl ReleasedUsage {
-    pub fn of(&self, counter: &str) -> i64 {
+    pub fn amount_for(&self, counter: &str) -> i64 {
         self.amounts.get(counter).copied().unwrap_or(0)
     }
 }
@@ -37,7 +37,7 @@ impl Machinery {
     ) -> Result<ReleasedUsage, Status> {
         let now = self.clock.wall();
         let mut lapsed = ReleasedUsage::default();
-        for key in self.terminating.between(entry.range(request.namespace)) {
+        for key in self.terminating.keys_in_range(entry.range(request.namespace)) {
             let Some(record) = self.get_record(&key)? else { continue };
             let pod = self.parsed.get(entry, &key, &record)?;
             let plugins = entry.compiled.plugins();

@@ -125,22 +125,22 @@ impl Options {
         match name {
             "dryRun" => self.dry_run.push(value.into()),
             "fieldManager" => self.field_manager = value.into(),
-            "force" => self.force = Some(boolean(value)),
+            "force" => self.force = Some(parse_query_bool(value)),
             "fieldValidation" => self.field_validation = value.into(),
             "propagationPolicy" => self.propagation_policy = Some(value.into()),
-            "gracePeriodSeconds" => self.grace_period_seconds = Some(integer(value)?),
-            "orphanDependents" => self.orphan_dependents = Some(boolean(value)),
+            "gracePeriodSeconds" => self.grace_period_seconds = Some(parse_query_int(value)?),
+            "orphanDependents" => self.orphan_dependents = Some(parse_query_bool(value)),
             "resourceVersion" => self.resource_version = value.into(),
             "resourceVersionMatch" => self.resource_version_match = value.into(),
-            "limit" => self.limit = integer(value)?,
+            "limit" => self.limit = parse_query_int(value)?,
             "continue" => self.continue_token = value.into(),
             "labelSelector" => self.label_selector = value.into(),
             "fieldSelector" => self.field_selector = value.into(),
-            "timeoutSeconds" => self.timeout_seconds = Some(integer(value)?),
-            "allowWatchBookmarks" => self.allow_watch_bookmarks = boolean(value),
+            "timeoutSeconds" => self.timeout_seconds = Some(parse_query_int(value)?),
+            "allowWatchBookmarks" => self.allow_watch_bookmarks = parse_query_bool(value),
             "changedFields" => self.changed_fields = value.into(),
-            "sendInitialEvents" => self.send_initial_events = Some(boolean(value)),
-            "pretty" => self.pretty = boolean(value),
+            "sendInitialEvents" => self.send_initial_events = Some(parse_query_bool(value)),
+            "pretty" => self.pretty = parse_query_bool(value),
             "includeObject" => self.include_object = value.into(),
             _ => {}
         }
@@ -209,11 +209,11 @@ impl Options {
 }
 
 /// Go's conversion of a boolean in a query: everything except `false` and `0` is true, including the empty value.
-fn boolean(value: &str) -> bool {
+fn parse_query_bool(value: &str) -> bool {
     !(value.eq_ignore_ascii_case("false") || value == "0")
 }
 
-fn integer(value: &str) -> Result<i64, Status> {
+fn parse_query_int(value: &str) -> Result<i64, Status> {
     if value.is_empty() {
         return Ok(0);
     }

@@ -23,12 +23,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use knarr_base::limits::WATCH_RING_BYTES_MAX;
 use knarr_base::{Revision, User};
-use knarr_store::{Bounds, KeySpace, Op, Record, live_bytes};
+use knarr_store::{KeySpace, Op, Record, StoreLimits, live_bytes};
 use knarr_value::{Value, stored};
 
 use crate::live_bytes::{EVENTS, EVENTS_END, LiveBytes, is_deleting, namespace_of};
 use crate::machinery::Machinery;
-use crate::quota::{PendingBytes, QuotaUsage, step};
+use crate::quota::{PendingBytes, QuotaUsage, reserve_step_bytes};
 use crate::status::Status;
 
 /// The most that one write takes from the reserve: enough for a status with its managedFields.
@@ -105,7 +105,7 @@ pub(crate) struct Put<'a> {
 }
 
 impl Put<'_> {
-    fn growth(&self) -> usize {
+    fn added_bytes(&self) -> usize {
         let other = |op: &Op| if let Op::Put { key, value, .. } = op { live_bytes(key, value) } else { 0 };
         let new = live_bytes(self.key, self.value) + self.others.iter().map(other).sum::<usize>();
         new.saturating_sub(self.old.map_or(0, |old| live_bytes(self.key, &old.value)))
@@ -128,7 +128,7 @@ impl Put<'_> {
         if self.writer == Writer::Server || is_under(&HOST_CREDENTIAL_PREFIXES) {
             return Priority::Masters;
         }
-        if self.growth() > RESERVED_WRITE_BYTES_MAX {
+        if self.added_bytes() > RESERVED_WRITE_BYTES_MAX {
             return Priority::Ordinary;
         }
         match self.old {
@@ -154,11 +154,11 @@ fn scales_down(old: &[u8], new: &[u8]) -> bool {
 }
 
 impl Machinery {
-    /// Sets the quota in bytes, and the size of watch rings with it. The store needs [`Bounds::for_quota`].
+    /// Sets the quota in bytes, and the size of watch rings with it. The store needs [`StoreLimits::for_quota`].
     pub fn set_quota(&self, bytes: usize) {
         self.quota.bytes.store(bytes, Ordering::Relaxed);
         // A restart does not renew the reserve for updates, but it leaves room for cleaning up.
-        let (used, step) = (self.quota_usage().used, step(bytes));
+        let (used, step) = (self.quota_usage().used, reserve_step_bytes(bytes));
         let floor = if used > bytes.saturating_add(4 * step) { used } else { used.saturating_sub(step) };
         self.quota.floor.store(floor.max(bytes), Ordering::Relaxed);
         self.hub.set_ring_bytes_max((bytes / 8).clamp(RING_BYTES_MIN, WATCH_RING_BYTES_MAX));
@@ -174,7 +174,7 @@ impl Machinery {
     }
 
     /// Admits a put. Errors: 503 if there is no room for it, 429 while history waits for its compaction.
-    pub(crate) async fn reserve(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
+    pub(crate) async fn reserve_space(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
         self.charge_write_rate(put)?;
         let seen = self.revision();
         match self.try_reserve(put) {
@@ -185,7 +185,7 @@ impl Machinery {
     }
 
     fn history_bytes_max(&self) -> usize {
-        Bounds::for_quota(self.quota.bytes.load(Ordering::Relaxed)).history_bytes_max
+        StoreLimits::for_quota(self.quota.bytes.load(Ordering::Relaxed)).history_bytes_max
     }
 
     /// Keeps one namespace from pushing the others' changes out of the history, from which watches resume. The limit
@@ -240,7 +240,7 @@ impl Machinery {
     fn try_reserve(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
         let sizes = self.store.usage(KeySpace::Cluster);
         let usage = self.quota_usage_of(sizes.live_bytes);
-        let (floor, step) = (self.quota.floor(&usage), step(usage.quota));
+        let (floor, step) = (self.quota.update_reserve_floor(&usage), reserve_step_bytes(usage.quota));
         // Throttle writers when compaction lags, as during a snapshot. History may also use the unused quota.
         let history_max = 2 * self.history_bytes_max();
         if sizes.history_bytes > history_max.saturating_add(floor.saturating_sub(usage.used))
@@ -251,12 +251,12 @@ impl Machinery {
         {
             return Err(Status::too_many_requests("the store is compacting its history; try again", 1));
         }
-        let (growth, is_event) = (put.growth(), put.key.starts_with(EVENTS));
+        let (growth, is_event) = (put.added_bytes(), put.key.starts_with(EVENTS));
         let (pending, others) = PendingBytes::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
         // Check shares only above two thirds. Below that none is exceeded, even if deletion marks add a third.
         if growth > 0 && used < max && used + others + growth > max / 3 * 2 {
-            self.check_share(put, used, others + growth, max)?;
+            self.check_namespace_share(put, used, others + growth, max)?;
         }
         if growth == 0 || used + others < max || put.begins_deletion() {
             return Ok(pending);
@@ -267,17 +267,21 @@ impl Machinery {
             return Err(Status::too_many_requests(message, 1));
         }
         let steps = match put.priority() {
-            Priority::Ordinary => return Err(full(&usage)),
+            Priority::Ordinary => return Err(store_full_error(&usage)),
             Priority::Update => 1,
             Priority::Components => 2,
             Priority::Cleanup => 3,
             Priority::Masters => 4,
         };
-        if used + others + growth <= floor.saturating_add(steps * step) { Ok(pending) } else { Err(full(&usage)) }
+        if used + others + growth <= floor.saturating_add(steps * step) {
+            Ok(pending)
+        } else {
+            Err(store_full_error(&usage))
+        }
     }
 
     /// Fails if the put's namespace would exceed its share. `adding` includes the other in-flight writes.
-    fn check_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
+    fn check_namespace_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
         let Some(namespace) = put.charged_namespace() else { return Ok(()) };
         let free = max.saturating_sub(used + adding);
         let name = String::from_utf8_lossy(namespace);
@@ -292,7 +296,7 @@ impl Machinery {
         }
         let objects = self.quota.objects.get_or_init(|| LiveBytes::of_objects(&*self.store));
         let taken = objects.in_namespace(namespace);
-        let free = free.saturating_sub(objects.deletion_marks(namespace));
+        let free = free.saturating_sub(objects.deletion_mark_bytes(namespace));
         // Check the smallest share first, to avoid computing the priority, which is slow.
         if taken <= free.saturating_mul(SHARE_FACTOR) {
             return Ok(());
@@ -349,7 +353,7 @@ impl Machinery {
     }
 }
 
-fn full(usage: &QuotaUsage) -> Status {
+fn store_full_error(usage: &QuotaUsage) -> Status {
     Status::unavailable(format!(
         "the store is full: its objects take {} MiB, and its quota is {} MiB; delete objects that are not needed, or \
          raise store-quota on every master (see `knarr status`)",

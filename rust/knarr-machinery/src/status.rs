@@ -77,7 +77,7 @@ impl Status {
         }
     }
 
-    fn of(code: u16, reason: &'static str, resource: Resource<'_>, name: &str, message: String) -> Self {
+    fn for_resource(code: u16, reason: &'static str, resource: Resource<'_>, name: &str, message: String) -> Self {
         let details = Details {
             name: name.to_owned(),
             group: resource.group.to_owned(),
@@ -144,7 +144,7 @@ impl Status {
     }
 
     pub fn not_found(resource: Resource<'_>, name: &str) -> Self {
-        Self::of(404, "NotFound", resource, name, format!("{resource} \"{name}\" not found"))
+        Self::for_resource(404, "NotFound", resource, name, format!("{resource} \"{name}\" not found"))
     }
 
     /// 404 for an unknown path, with kube-apiserver's text.
@@ -170,12 +170,12 @@ impl Status {
     }
 
     pub fn already_exists(resource: Resource<'_>, name: &str) -> Self {
-        Self::of(409, "AlreadyExists", resource, name, format!("{resource} \"{name}\" already exists"))
+        Self::for_resource(409, "AlreadyExists", resource, name, format!("{resource} \"{name}\" already exists"))
     }
 
     /// 409 if every name tried for a generateName already exists.
     pub fn generate_name_conflict(resource: Resource<'_>, name: &str) -> Self {
-        let mut status = Self::of(
+        let mut status = Self::for_resource(
             409,
             "AlreadyExists",
             resource,
@@ -201,12 +201,12 @@ impl Status {
         } else {
             format!("{resource} \"{name}\" is forbidden: {why}")
         };
-        Self::of(403, "Forbidden", resource, name, message)
+        Self::for_resource(403, "Forbidden", resource, name, message)
     }
 
     /// A conflict with the stored object. `why` follows `Operation cannot be fulfilled on pods "x": `.
     pub fn conflict(resource: Resource<'_>, name: &str, why: impl fmt::Display) -> Self {
-        Self::of(
+        Self::for_resource(
             409,
             "Conflict",
             resource,
@@ -425,17 +425,17 @@ impl Status {
         out.push_str("{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{");
         if !self.continue_token.is_empty() {
             out.push_str("\"continue\":");
-            json_string(&self.continue_token, &mut out);
+            write_json_string(&self.continue_token, &mut out);
         }
         out.push_str("},\"status\":");
         out.push_str(if self.success { "\"Success\"" } else { "\"Failure\"" });
         if !self.message.is_empty() {
             out.push_str(",\"message\":");
-            json_string(&self.message, &mut out);
+            write_json_string(&self.message, &mut out);
         }
         if !self.reason.is_empty() {
             out.push_str(",\"reason\":");
-            json_string(&self.reason, &mut out);
+            write_json_string(&self.reason, &mut out);
         }
         if let Some(details) = &self.details {
             out.push_str(",\"details\":");
@@ -474,7 +474,7 @@ impl Details {
         for (name, text) in [("name", &self.name), ("group", &self.group), ("kind", &self.kind), ("uid", &self.uid)] {
             if !text.is_empty() {
                 key(out, name);
-                json_string(text, out);
+                write_json_string(text, out);
             }
         }
         if !self.causes.is_empty() {
@@ -508,7 +508,7 @@ impl Cause {
                 out.push('"');
                 out.push_str(name);
                 out.push_str("\":");
-                json_string(text, out);
+                write_json_string(text, out);
             }
         }
         out.push('}');
@@ -516,7 +516,7 @@ impl Cause {
 }
 
 /// Writes a JSON string with the same escapes as Go's encoder (including `<`, `>`, `&`, U+2028 and U+2029).
-pub(crate) fn json_string(text: &str, out: &mut String) {
+pub(crate) fn write_json_string(text: &str, out: &mut String) {
     out.push('"');
     for c in text.chars() {
         match c {

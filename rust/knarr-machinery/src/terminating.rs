@@ -18,7 +18,7 @@ const PODS_END: &[u8] = b"core/pods0";
 pub(crate) struct TerminatingPods(Mutex<BTreeSet<Bytes>>);
 
 fn is_terminating(record: &Record) -> bool {
-    object::read(&record.value).is_ok_and(|stored| stored.is_deleting())
+    object::decode_header(&record.value).is_ok_and(|stored| stored.is_deleting())
 }
 
 impl TerminatingPods {
@@ -40,7 +40,7 @@ impl TerminatingPods {
         }
     }
 
-    pub fn between(&self, (from, to): (Bytes, Bytes)) -> Vec<Bytes> {
+    pub fn keys_in_range(&self, (from, to): (Bytes, Bytes)) -> Vec<Bytes> {
         self.0.lock().range(from..to).cloned().collect()
     }
 }

@@ -27,9 +27,9 @@ impl ServedVersions {
 
     /// Converts the fields of a record to the form of `kind`. The record was written in `version` (empty: the stored
     /// version).
-    pub fn read(&self, kind: &CompiledKind, version: &str, fields: Map) -> Map {
+    pub fn convert_stored_fields(&self, kind: &CompiledKind, version: &str, fields: Map) -> Map {
         if let Some(custom) = &kind.custom {
-            return custom.read(version, fields);
+            return custom.convert_record(version, fields);
         }
         let now = kind.storage.as_ref().map_or(kind.version.as_str(), |storage| &storage.version);
         if version.is_empty() || version == now {
@@ -55,7 +55,7 @@ impl ServedVersions {
     pub fn convert(&self, kind: &CompiledKind, object: &Value, from: &str) -> Value {
         if let (Some(custom), Value::Map(fields)) = (&kind.custom, object) {
             let version = from.rsplit('/').next().unwrap_or(from);
-            return Value::Map(custom.read(version, fields.clone()));
+            return Value::Map(custom.convert_record(version, fields.clone()));
         }
         VersionList(&self.0.load()).convert(object, from, &kind.api_version())
     }
@@ -136,7 +136,7 @@ pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKin
     let Value::Map(fields) = value else { return value };
     let mut value = Value::Map(normalize_fields(stored, fields));
     if kind.conversion.is_some() {
-        stored.default(&mut value);
+        stored.apply_defaults(&mut value);
     }
     value
 }
@@ -152,7 +152,7 @@ fn normalize_fields(kind: &CompiledKind, mut fields: Map) -> Map {
             Some(value) if field.elide_zero && zero(&value) => {}
             Some(value) => drop(out.insert(field.name.clone(), value)),
             None if field.always && !matches!(field.name.as_str(), "kind" | "apiVersion" | "metadata") => {
-                out.insert(field.name.clone(), types.zero(field));
+                out.insert(field.name.clone(), types.zero_value(field));
             }
             None => {}
         }

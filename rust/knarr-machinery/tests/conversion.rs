@@ -113,7 +113,7 @@ impl Sea {
             CompiledKind::compile(&json::to_vec(&document), &self.world.types, &knarr_kinds::library()).expect("a kind")
         };
         let versions: [(&str, &[&str]); 2] = [("v1", &["address"]), ("v2", &["host", "port"])];
-        let kinds = CompiledKind::link(versions.into_iter().map(version).collect()).expect("one is stored");
+        let kinds = CompiledKind::link_versions(versions.into_iter().map(version).collect()).expect("one is stored");
         self.world.machinery.add_kinds(kinds);
     }
 

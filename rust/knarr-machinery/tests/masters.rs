@@ -73,10 +73,10 @@ fn reads_are_current_unless_older_state_will_do() {
     let rest = format!("GET configmaps?limit=1&continue={}", page.str_at(&["metadata", "continue"]));
     assert_eq!(names(&rest), 1);
     // Nobody leads. Objects that exist here can be read; that an object is missing cannot be confirmed.
-    member.fail(StoreError::NoLeader);
+    member.fail_next_request(StoreError::NoLeader);
     assert_eq!(second.fails("GET configmaps/one", ""), "503 ServiceUnavailable: etcdserver: no leader");
     assert_eq!(names("GET configmaps?resourceVersion=0"), 2);
-    member.fail(StoreError::NoLeader);
+    member.fail_next_request(StoreError::NoLeader);
     let ahead = second.fails("GET configmaps?resourceVersion=900", "");
     assert!(ahead.starts_with("504 Timeout: Timeout: Too large resource version: 900, current: "), "{ahead}");
 }
@@ -84,17 +84,17 @@ fn reads_are_current_unless_older_state_will_do() {
 #[test]
 fn a_write_without_a_known_end_has_not_failed() {
     let (_, second, member) = World::two();
-    member.fail(StoreError::OutcomeUnknown);
+    member.fail_next_request(StoreError::OutcomeUnknown);
     assert_eq!(
         second.fails("POST configmaps", ONE),
         "504 Timeout: Timeout: request did not complete within the allotted timeout"
     );
-    member.fail(StoreError::NoLeader);
+    member.fail_next_request(StoreError::NoLeader);
     assert_eq!(second.fails("POST configmaps", ONE), "503 ServiceUnavailable: etcdserver: no leader");
-    member.fail(StoreError::External { message: "etcdserver: corrupt cluster".into() });
+    member.fail_next_request(StoreError::External { message: "etcdserver: corrupt cluster".into() });
     assert_eq!(second.fails("POST configmaps", ONE), "503 ServiceUnavailable: etcdserver: corrupt cluster");
     // A refusal that nobody can confirm does not count.
-    member.fail(StoreError::NoLeader);
+    member.fail_next_request(StoreError::NoLeader);
     assert_eq!(second.fails("DELETE configmaps/none", ""), "503 ServiceUnavailable: etcdserver: no leader");
 }
 

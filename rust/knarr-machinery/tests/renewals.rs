@@ -58,7 +58,7 @@ fn a_renewal_comes_to_what_the_long_way_says() {
         assert_eq!(world.ok(&format!("GET {path}"), ""), done);
         assert_eq!(frames(&mut watcher).iter().map(brief).collect::<Vec<_>>(), [format!("MODIFIED a@{last}")]);
     }
-    assert_eq!(world.machinery.renewals(), 7, "all but the first");
+    assert_eq!(world.machinery.fast_renewal_count(), 7, "all but the first");
 }
 
 #[test]
@@ -73,25 +73,25 @@ fn what_differs_in_anything_else_goes_the_long_way() {
     let first = revision(&world.ok(&format!("POST {LEASES}"), &lease("a", "", &time(0), "")));
     let second = ok(put(&first, 1, ""));
     let third = ok(put(&second, 2, ""));
-    assert_eq!(world.machinery.renewals(), 1);
+    assert_eq!(world.machinery.fast_renewal_count(), 1);
 
     let (line, body) = put(&second, 3, "");
     assert!(world.fails(&line, &body).starts_with("409 Conflict: Operation cannot be fulfilled"), "an old revision");
     let (line, body) = (format!("PUT {path}"), lease("a", &third, "2026-13-40T10:00:00.000000Z", ""));
     assert!(world.fails(&line, &body).starts_with("400 BadRequest"), "no time");
     assert_eq!(ok(put(&third, 2, "")), third, "the same again writes nothing");
-    assert_eq!(world.machinery.renewals(), 1);
+    assert_eq!(world.machinery.fast_renewal_count(), 1);
 
     // Another writer: its label is lost with an update that has none, as with any update, and it owns nothing any more.
     let labelled =
         revision(&world.ok(&format!("PATCH {path}?fieldManager=other"), r#"{"metadata":{"labels":{"l":"v"}}}"#));
     let done = world.ok(&format!("PUT {path}"), &lease("a", &labelled, &time(4), ""));
     assert_eq!(done.path(&["metadata", "labels"]), None);
-    assert_eq!(world.machinery.renewals(), 1);
+    assert_eq!(world.machinery.fast_renewal_count(), 1);
     let with_label =
         world.ok(&format!("PUT {path}"), &lease("a", &revision(&done), &time(5), r#","labels":{"m":"n"}"#));
     assert_eq!(with_label.str_at(&["metadata", "labels", "m"]), "n");
-    assert_eq!(world.machinery.renewals(), 1);
+    assert_eq!(world.machinery.fast_renewal_count(), 1);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::fmt::{Display, Write as _};
 
 pub use family::Family;
 pub use histogram::{Histogram, exponential_bounds};
-pub use process::process;
+pub use process::write_process_metrics;
 
 /// Appends the HELP and TYPE lines of a metric.
 pub fn write_header(out: &mut String, name: &str, kind: &str, help: &str) {

@@ -8,16 +8,16 @@ use crate::{write_header, write_sample};
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Appends this process's CPU time, memory and start time. They are omitted if /proc cannot be read.
-pub fn process(out: &mut String) {
+pub fn write_process_metrics(out: &mut String) {
     let [stat, status, system] =
         ["/proc/self/stat", "/proc/self/status", "/proc/stat"].map(|path| read_to_string(path).unwrap_or_default());
     // The command's name may contain spaces, so skip to its closing parenthesis.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at)?.parse::<f64>().ok();
     let cpu = ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / TICKS_PER_SECOND);
-    let start = number(&system, "btime").zip(ticks(19)).map(|(boot, ticks)| boot + ticks / TICKS_PER_SECOND);
+    let start = number_after(&system, "btime").zip(ticks(19)).map(|(boot, ticks)| boot + ticks / TICKS_PER_SECOND);
     // `status` counts in KiB. `stat` counts pages, whose size differs between arm64 kernels.
-    let resident = number(&status, "VmRSS:").map(|kibibytes| kibibytes * 1024.0);
+    let resident = number_after(&status, "VmRSS:").map(|kibibytes| kibibytes * 1024.0);
     for (name, kind, help, value) in [
         ("process_cpu_seconds_total", "counter", "User and system CPU time.", cpu),
         ("process_resident_memory_bytes", "gauge", "Resident memory.", resident),
@@ -31,7 +31,7 @@ pub fn process(out: &mut String) {
 }
 
 /// The first number on the line that begins with `key`.
-fn number(text: &str, key: &str) -> Option<f64> {
+fn number_after(text: &str, key: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }
 
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn a_number_is_found_by_the_start_of_its_line() {
-        assert_eq!(number("VmHWM:\t    4096 kB\nVmRSS:\t    2048 kB\n", "VmRSS:"), Some(2048.0));
-        assert_eq!(number("", "btime"), None);
+        assert_eq!(number_after("VmHWM:\t    4096 kB\nVmRSS:\t    2048 kB\n", "VmRSS:"), Some(2048.0));
+        assert_eq!(number_after("", "btime"), None);
     }
 }

@@ -152,15 +152,15 @@ impl Resources {
     /// Sets the amount of the resource `name`.
     fn set(&mut self, name: &str, value: &Value) {
         match name {
-            "cpu" => self.milli_cpu = amount(value, true),
-            "memory" => self.memory = amount(value, false),
-            "ephemeral-storage" => self.storage = amount(value, false),
+            "cpu" => self.milli_cpu = quantity_to_i64(value, true),
+            "memory" => self.memory = quantity_to_i64(value, false),
+            "ephemeral-storage" => self.storage = quantity_to_i64(value, false),
             "pods" => {}
             _ => {
                 if let Ok(at) = self.scalar.binary_search_by(|(n, _)| n.as_str().cmp(name)) {
                     self.scalar.remove(at);
                 }
-                self.add_scalar(name, amount(value, false));
+                self.add_scalar(name, quantity_to_i64(value, false));
             }
         }
     }
@@ -185,7 +185,7 @@ impl Resources {
 }
 
 /// A quantity as an integer, in thousandths or in units, rounded up and limited to the range of i64.
-pub fn amount(value: &Value, milli: bool) -> i64 {
+pub fn quantity_to_i64(value: &Value, milli: bool) -> i64 {
     let quantity = match value {
         Value::Str(text) => Quantity::parse(text).ok(),
         Value::Int(number) => return if milli { number.saturating_mul(1000) } else { *number },
@@ -199,7 +199,7 @@ pub fn amount(value: &Value, milli: bool) -> i64 {
 /// defaults: the (cpu, memory) assumed for a container without a request; (0, 0) for the actual requests. Source:
 /// k8s.io/component-helpers/resource, PodRequests.
 pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
-    total(spec, "requests", |container| {
+    pod_total(spec, "requests", |container| {
         let list = container.path(&["resources", "requests"]);
         let mut found = Resources::from_list(list);
         let has = |name: &str| list.and_then(|l| l.get(name)).is_some();
@@ -216,10 +216,10 @@ pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
 /// The total limits of a pod, like [`pod_requests`]. A container without a limit counts as 0, so the sum is a limit
 /// only if all have one.
 pub fn pod_limits(spec: &Value) -> Resources {
-    total(spec, "limits", |container| Resources::from_list(container.path(&["resources", "limits"])))
+    pod_total(spec, "limits", |container| Resources::from_list(container.path(&["resources", "limits"])))
 }
 
-fn total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resources {
+fn pod_total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resources {
     let mut sum = aggregate_containers(spec, of);
     let pod_level = spec.path(&["resources", which]).and_then(Value::as_map);
     for (name, value) in pod_level.into_iter().flat_map(|map| map.iter()) {

@@ -11,7 +11,7 @@ fn render(write: fn(&mut String)) -> String {
 /// CPU time, memory and start time.
 #[pyfunction]
 fn process_metrics() -> String {
-    render(knarr_metrics::process)
+    render(knarr_metrics::write_process_metrics)
 }
 
 /// Return the request metrics of this process's API clients.

@@ -31,7 +31,7 @@ impl Checkpoint {
     }
 
     /// Detects a rollback: the log must reach the applied entry, because committed entries are never truncated.
-    pub(crate) fn check_last(&self, last: LogIndex) -> Result<(), OpenError> {
+    pub(crate) fn check_last_index(&self, last: LogIndex) -> Result<(), OpenError> {
         if last < self.applied { Err(OpenError::RolledBack { last, applied: self.applied }) } else { Ok(()) }
     }
 }

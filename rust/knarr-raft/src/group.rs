@@ -28,8 +28,8 @@ use crate::log::{Entry, Log, LogContents, LogOptions, StoredHardState, oldest_se
 use crate::membership::{Change, Membership};
 use crate::message::{self, Malformed, acknowledges_beyond};
 use crate::metadata::Snapshot;
-use crate::snapshot::{ReceivedSnapshot, install, load, open_newest, remove_incoming};
-use crate::storage::{Tail, build_tail, from_raft, metadata};
+use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, open_newest, remove_incoming};
+use crate::storage::{LogTail, build_tail, entry_from_raft, to_raft_metadata};
 
 /// The options for opening a group.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub struct Options {
 impl Options {
     /// The options for a single-member group.
     #[must_use]
-    pub fn alone() -> Self {
+    pub fn single_member() -> Self {
         Self {
             identity: Identity::founder(0, "", ""),
             log: LogOptions::default(),
@@ -59,7 +59,7 @@ impl Options {
 
 /// A committed entry. Raft's own entries and changes of members have empty data; they count as entries too.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedEntry {
     /// The entry's position in the log; there are no gaps.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
@@ -74,7 +74,7 @@ pub struct Output {
     /// The pages and the file size of a snapshot that replaces everything before it.
     pub restored: Option<(Snapshot, Vec<Bytes>, u64)>,
     /// Entries to apply, after `restored`.
-    pub committed: Vec<Committed>,
+    pub committed: Vec<CommittedEntry>,
     /// Reads that may be answered once everything up to the index is applied.
     pub reads: Vec<(u64, LogIndex)>,
 }
@@ -100,7 +100,7 @@ pub struct Progress {
 
 /// One member's Raft node, with its log and snapshots.
 pub struct Group {
-    node: RawNode<Tail>,
+    node: RawNode<LogTail>,
     log: Log,
     disk: Arc<dyn Disk>,
     options: Options,
@@ -152,7 +152,7 @@ impl Group {
                 options.identity.clone()
             }
         };
-        let loaded = load(&*disk)?;
+        let loaded = load_newest(&*disk)?;
         let (mut log, LogContents { hard, mut entries }) = Log::open(disk.clone(), options.log)?;
         let (mut snapshot, pages, snapshot_bytes) = match loaded {
             Some(loaded) => (loaded.snapshot, Some(loaded.pages), loaded.bytes),
@@ -168,11 +168,11 @@ impl Group {
         if entries.last().map_or(0, |last| last.index) < snapshot.index.0 || entries.iter().any(differs) {
             // Another member's snapshot replaced our state, but power was lost before the log recorded it; drop the old
             // log.
-            log.restart();
+            log.restart_after_snapshot();
             entries.clear();
         }
         if let Some(checkpoint) = &options.checkpoint {
-            checkpoint.check_last(entries.last().map_or(snapshot.index, |last| LogIndex(last.index)))?;
+            checkpoint.check_last_index(entries.last().map_or(snapshot.index, |last| LogIndex(last.index)))?;
         }
         let tail = build_tail(hard, entries, &snapshot)?;
         let started_bytes = tail.bytes as u64;
@@ -229,13 +229,13 @@ impl Group {
     /// Advances the time by one tick of [`limits::TICK_MS`].
     pub fn tick(&mut self) {
         self.ticks += 1;
-        self.draw_timeout();
+        self.randomize_election_timeout();
         self.node.tick();
         self.log_silent_peers();
     }
 
     /// Redraws the election timeout from the seeded generator. Raft's own choice cannot be replayed.
-    fn draw_timeout(&mut self) {
+    fn randomize_election_timeout(&mut self) {
         let raft = &mut self.node.raft;
         if (raft.term, raft.state, raft.randomized_election_timeout()) != self.election_timeout {
             let timeout = limits::ELECTION_TICKS + self.rng.below(limits::ELECTION_TICKS as u64) as usize;
@@ -269,14 +269,14 @@ impl Group {
 
     /// Whether this member leads.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
     /// Whether this member leads and has applied all entries of earlier terms.
     #[must_use]
     pub fn is_established_leader(&self) -> bool {
-        self.leads() && self.applied_term == self.term()
+        self.is_leader() && self.applied_term == self.term()
     }
 
     /// The leader, as far as this member knows.
@@ -323,7 +323,7 @@ impl Group {
     /// later, and try again.
     #[must_use]
     pub fn propose_change(&mut self, change: &Change) -> bool {
-        if self.leads() && *change == Change::Remove(self.identity.id) {
+        if self.is_leader() && *change == Change::Remove(self.identity.id) {
             return self.transfer_leadership();
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).is_ok()
@@ -362,7 +362,7 @@ impl Group {
     pub fn receive_snapshot(&mut self, message: Bytes, received: ReceivedSnapshot) -> Result<(), Malformed> {
         let (mut message, snapshot) = message::decode(message)?;
         let snapshot = snapshot.filter(|snapshot| *snapshot == received.loaded.snapshot).ok_or(Malformed)?;
-        message.mut_snapshot().set_metadata(metadata(&snapshot));
+        message.mut_snapshot().set_metadata(to_raft_metadata(&snapshot));
         self.handle_message(message);
         // Keep the file only if Raft accepted it. Raft may not need it, or be busy with an earlier snapshot.
         if self.node.snap().is_some_and(|taken| taken.get_metadata().index == snapshot.index.0) {
@@ -388,7 +388,7 @@ impl Group {
             entry.entry_type == EntryType::EntryConfChange
                 && Change::decode(&entry.data) == Ok(Change::Remove(self.identity.id))
         };
-        if self.leads() && message.msg_type == MessageType::MsgPropose && message.entries.iter().any(removes_me) {
+        if self.is_leader() && message.msg_type == MessageType::MsgPropose && message.entries.iter().any(removes_me) {
             self.transfer_leadership();
             return;
         }
@@ -418,7 +418,7 @@ impl Group {
     /// The leader closed its connection, so it has probably died. Vote for others now, instead of waiting for its
     /// timeout. If it is alive, its next heartbeat restores everything.
     pub fn clear_leader(&mut self) {
-        if !self.leads() {
+        if !self.is_leader() {
             self.node.raft.leader_id = INVALID_ID;
         }
     }
@@ -439,7 +439,7 @@ impl Group {
         let heard = |id: &MemberId| self.progress(*id)?.silent_ticks.filter(|ticks| *ticks <= limits::SILENT_TICKS_MAX);
         let others = self.membership.voter_ids().into_iter().filter(|id| *id != me && heard(id).is_some());
         let best = others.max_by_key(|id| self.progress(*id).map(|progress| progress.matched));
-        let Some(best) = best.filter(|_| self.leads()) else { return false };
+        let Some(best) = best.filter(|_| self.is_leader()) else { return false };
         self.node.transfer_leader(best.0);
         true
     }
@@ -456,7 +456,7 @@ impl Group {
             // A leader sends messages while it writes. A follower's messages confirm what it has written.
             self.send(ready.take_messages(), net)?;
             if !ready.snapshot().is_empty() {
-                self.restore(ready.snapshot().get_metadata().clone(), &mut done)?;
+                self.restore_snapshot(ready.snapshot().get_metadata().clone(), &mut done)?;
             }
             for read in ready.take_read_states() {
                 done.reads
@@ -468,7 +468,7 @@ impl Group {
                 self.node.mut_store().hard = hard.clone();
             }
             if ready.must_sync() || !entries.is_empty() {
-                let records: Vec<Entry> = entries.iter().map(from_raft).collect();
+                let records: Vec<Entry> = entries.iter().map(entry_from_raft).collect();
                 self.log.append(self.hard_state(), &records)?;
             }
             self.node.mut_store().append(entries);
@@ -481,9 +481,9 @@ impl Group {
             self.send(light.take_messages(), net)?;
             self.collect_committed(light.take_committed_entries(), &mut done.committed);
             self.node.advance_apply();
-            self.reconfigure();
+            self.apply_membership_changes();
         }
-        self.draw_timeout();
+        self.randomize_election_timeout();
         self.trim_entry_cache();
         self.log_election();
         Ok(done)
@@ -521,14 +521,14 @@ impl Group {
     }
 
     /// Adopts a snapshot that Raft has accepted. Power may be lost after any step: see [`Group::open`].
-    fn restore(&mut self, snapshot: SnapshotMetadata, done: &mut Output) -> Result<(), LogError> {
+    fn restore_snapshot(&mut self, snapshot: SnapshotMetadata, done: &mut Output) -> Result<(), LogError> {
         let Some(received) = self.received.take().filter(|received| received.loaded.snapshot.index.0 == snapshot.index)
         else {
             panic!("Raft restores a snapshot that nobody received");
         };
-        let loaded = install(&*self.disk, received)?;
-        self.log.restart();
-        self.node.mut_store().restart(snapshot);
+        let loaded = install_snapshot(&*self.disk, received)?;
+        self.log.restart_after_snapshot();
+        self.node.mut_store().reset_to_snapshot(snapshot);
         self.applied = loaded.snapshot.index;
         self.applied_term = loaded.snapshot.term;
         self.membership = loaded.snapshot.membership.clone();
@@ -538,7 +538,7 @@ impl Group {
         Ok(())
     }
 
-    fn collect_committed(&mut self, entries: Vec<RaftEntry>, committed: &mut Vec<Committed>) {
+    fn collect_committed(&mut self, entries: Vec<RaftEntry>, committed: &mut Vec<CommittedEntry>) {
         for entry in entries {
             assert_eq!(entry.index, self.applied.0 + 1, "committed entries come in order");
             self.applied = LogIndex(entry.index);
@@ -554,13 +554,13 @@ impl Group {
                 }
                 Bytes::new()
             };
-            committed.push(Committed { index: self.applied, term: self.applied_term, data });
+            committed.push(CommittedEntry { index: self.applied, term: self.applied_term, data });
         }
     }
 
     /// Passes the committed changes of members to Raft, once it has nothing else to do. A removed leader stops leading
     /// at that moment, and Raft ends the process if it continued.
-    fn reconfigure(&mut self) {
+    fn apply_membership_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             match self.node.apply_conf_change(&change.to_raft()) {
                 Ok(conf) => self.node.mut_store().conf = conf,
@@ -568,7 +568,7 @@ impl Group {
             }
             if let Change::Remove(id) = change {
                 self.last_contact.remove(&id);
-                if id == self.identity.id && self.leads() {
+                if id == self.identity.id && self.is_leader() {
                     self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
                 }
             }
@@ -577,14 +577,14 @@ impl Group {
 
     /// All unapplied entries, committed or not. Used to recover a group that has permanently lost its majority.
     #[must_use]
-    pub fn unapplied_entries(&self) -> Vec<Committed> {
+    pub fn unapplied_entries(&self) -> Vec<CommittedEntry> {
         let data = |entry: &RaftEntry| match entry.entry_type {
             EntryType::EntryNormal => entry.data.clone(),
             _ => Bytes::new(),
         };
         let after = self.node.store().entries.iter().filter(|entry| entry.index > self.applied.0);
         after
-            .map(|entry| Committed { index: LogIndex(entry.index), term: Term(entry.term), data: data(entry) })
+            .map(|entry| CommittedEntry { index: LogIndex(entry.index), term: Term(entry.term), data: data(entry) })
             .collect()
     }
 }

@@ -23,10 +23,10 @@ mod storage;
 
 pub use checkpoint::Checkpoint;
 pub use error::{LogError, OpenError};
-pub use group::{Committed, Group, OpenedGroup, Options, Output, Progress};
+pub use group::{CommittedEntry, Group, OpenedGroup, Options, Output, Progress};
 pub use identity::Identity;
 pub use log::{LogOptions, oldest_segment};
 pub use membership::{Change, Member, Membership};
-pub use message::{Hello, Malformed, Piece, Refusal};
+pub use message::{Hello, Malformed, Refusal, SnapshotPiece};
 pub use metadata::Snapshot;
 pub use snapshot::{ReceivedSnapshot, SnapshotReceiver, SnapshotWriter};

@@ -180,7 +180,8 @@ impl Log {
                 (file, offset, size)
             }
             None => {
-                let (file, size) = Self::next_file(&*disk, 1, options.segment_bytes.min(limits::FIRST_SEGMENT_BYTES))?;
+                let (file, size) =
+                    Self::create_segment_file(&*disk, 1, options.segment_bytes.min(limits::FIRST_SEGMENT_BYTES))?;
                 segments.push(Segment { number: 1, last_index: 0 });
                 (file, 0, size)
             }
@@ -206,7 +207,7 @@ impl Log {
     }
 
     /// The file of a new segment: the spare one if it is large enough. It has its new name durably when this returns.
-    fn next_file(disk: &dyn Disk, number: u32, size: u64) -> Result<(Box<dyn File>, u64), DiskError> {
+    fn create_segment_file(disk: &dyn Disk, number: u32, size: u64) -> Result<(Box<dyn File>, u64), DiskError> {
         let name = segment_name(number);
         let spare = match disk.open(SPARE) {
             Ok(file) => file.len()? >= size,
@@ -242,23 +243,23 @@ impl Log {
             put_number(&mut payload, SEGMENT, self.size);
         }
         put_number(&mut payload, INCARNATION, self.incarnation);
-        put_hard(&mut payload, hard);
+        put_hard_state(&mut payload, hard);
         if std::mem::take(&mut self.restarts) {
             payload.push(RESTART);
         }
         for entry in entries {
             put_entry(&mut payload, entry);
         }
-        let bytes = (sector::count(payload.len()) * SECTOR_BYTES) as u64;
+        let bytes = (sector::count_for_payload(payload.len()) * SECTOR_BYTES) as u64;
         if self.offset + bytes > self.size {
-            self.roll(bytes + SECTOR_BYTES as u64)?;
+            self.roll_segment(bytes + SECTOR_BYTES as u64)?;
             let mut first = Vec::with_capacity(payload.len() + 16);
             put_number(&mut first, SEGMENT, self.size);
             first.extend_from_slice(&payload);
             payload = first;
         }
         let number = self.segments.last().map_or(1, |segment| segment.number);
-        let sealed = sector::seal(&payload, self.batch, number);
+        let sealed = sector::encode_batch(&payload, self.batch, number);
         assert!(self.offset + sealed.len() as u64 <= self.size, "a batch fits its segment");
         self.file.write_at(self.offset, &sealed)?;
         if self.options.fsync {
@@ -274,7 +275,7 @@ impl Log {
     }
 
     /// Makes the next batch discard the existing entries, because a snapshot has replaced them.
-    pub fn restart(&mut self) {
+    pub fn restart_after_snapshot(&mut self) {
         self.restarts = true;
     }
 
@@ -282,7 +283,7 @@ impl Log {
     /// hard state at once, because all earlier ones may be released before the next entry.
     pub fn begin_segment(&mut self, hard: StoredHardState) -> Result<Option<u32>, DiskError> {
         if self.offset > 0 {
-            match self.roll(0) {
+            match self.roll_segment(0) {
                 // Only this first step may fail safely, because the segment does not exist yet.
                 Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW => return Ok(None),
                 rolled => rolled?,
@@ -292,17 +293,17 @@ impl Log {
         Ok(self.segments.last().map(|segment| segment.number))
     }
 
-    fn roll(&mut self, bytes: u64) -> Result<(), DiskError> {
+    fn roll_segment(&mut self, bytes: u64) -> Result<(), DiskError> {
         let number = self.segments.last().map_or(1, |segment| segment.number + 1);
         let size = self.options.segment_bytes.max(bytes);
-        let (file, size) = Self::next_file(&*self.disk, number, size)?;
+        let (file, size) = Self::create_segment_file(&*self.disk, number, size)?;
         (self.file, self.size, self.offset) = (file, size, 0);
         self.segments.push(Segment { number, last_index: 0 });
         Ok(())
     }
 
     /// Removes segments whose entries are all in a snapshot up to `index`. The last one is kept.
-    pub fn release(&mut self, index: u64) -> Result<(), DiskError> {
+    pub fn remove_segments_through(&mut self, index: u64) -> Result<(), DiskError> {
         let mut removed = false;
         while self.segments.len() > 1 && self.segments[0].last_index <= index {
             // Oldest first, and each removal is durable before the next one, so that a crash never leaves a gap.
@@ -331,7 +332,7 @@ fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
     out.extend(number.to_le_bytes());
 }
 
-fn put_hard(out: &mut Vec<u8>, hard: StoredHardState) {
+fn put_hard_state(out: &mut Vec<u8>, hard: StoredHardState) {
     out.push(HARD_STATE);
     for number in [hard.term, hard.vote, hard.commit] {
         out.extend(number.to_le_bytes());
@@ -379,7 +380,8 @@ impl Recovery {
         if bytes.is_empty() {
             return Err(damaged(0, "the segment is empty"));
         }
-        let look = |offset: usize| sector::inspect(&bytes[offset..(offset + SECTOR_BYTES).min(bytes.len())], number);
+        let look =
+            |offset: usize| sector::decode_header(&bytes[offset..(offset + SECTOR_BYTES).min(bytes.len())], number);
         let mut offset = 0;
         'batches: while offset < bytes.len() {
             let mut payload = Vec::new();

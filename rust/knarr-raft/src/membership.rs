@@ -63,7 +63,7 @@ impl Membership {
 
     /// Whether `id` is the only member.
     #[must_use]
-    pub fn is_alone(&self, id: MemberId) -> bool {
+    pub fn is_only_member(&self, id: MemberId) -> bool {
         self.members.iter().all(|member| member.id == id)
     }
 
@@ -127,6 +127,6 @@ mod tests {
         assert!(group.apply(&Change::Remove(MemberId(1))) && group.was_removed(MemberId(1)));
         assert!(!group.apply(&Change::Add(member(1, "a"))) && !group.apply(&Change::Add(member(2, "a"))));
         assert!(group.apply(&Change::Add(member(3, "a"))));
-        assert!(!group.was_removed(MemberId(4)) && !group.is_alone(MemberId(2)));
+        assert!(!group.was_removed(MemberId(4)) && !group.is_only_member(MemberId(2)));
     }
 }

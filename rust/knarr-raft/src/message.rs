@@ -49,7 +49,7 @@ impl Refusal {
 
 /// A part of a snapshot's file.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Piece {
+pub struct SnapshotPiece {
     #[prost(uint64, tag = "1")]
     pub offset: u64,
     #[prost(bytes = "bytes", tag = "2")]
@@ -157,10 +157,12 @@ impl Change {
     pub(crate) fn to_raft(&self) -> eraftpb::ConfChange {
         let (kind, id, context) = match self {
             Self::Add(member) => {
-                (eraftpb::ConfChangeType::AddLearnerNode, member.id, wire_member(member).encode_to_vec())
+                (eraftpb::ConfChangeType::AddLearnerNode, member.id, member_to_wire(member).encode_to_vec())
             }
             Self::Promote(id) => (eraftpb::ConfChangeType::AddNode, *id, Vec::new()),
-            Self::Update(member) => (eraftpb::ConfChangeType::AddNode, member.id, wire_member(member).encode_to_vec()),
+            Self::Update(member) => {
+                (eraftpb::ConfChangeType::AddNode, member.id, member_to_wire(member).encode_to_vec())
+            }
             Self::Remove(id) => (eraftpb::ConfChangeType::RemoveNode, *id, Vec::new()),
         };
         eraftpb::ConfChange { change_type: kind, node_id: id.0, context: context.into(), ..Default::default() }
@@ -184,7 +186,7 @@ impl Change {
     }
 }
 
-fn wire_member(member: &Member) -> WireMember {
+fn member_to_wire(member: &Member) -> WireMember {
     WireMember { id: member.id.0, name: member.name.clone(), address: member.address.clone(), voter: member.voter }
 }
 
@@ -192,10 +194,10 @@ fn member_from_wire(member: WireMember) -> Member {
     Member { id: MemberId(member.id), name: member.name, address: member.address, voter: member.voter }
 }
 
-fn wire_membership(membership: &Membership) -> WireMembership {
+fn membership_to_wire(membership: &Membership) -> WireMembership {
     WireMembership {
         cluster: membership.cluster,
-        members: membership.members.iter().map(wire_member).collect(),
+        members: membership.members.iter().map(member_to_wire).collect(),
         last: membership.last.0,
     }
 }
@@ -209,8 +211,8 @@ fn membership_from_wire(membership: WireMembership) -> Result<Membership, Malfor
     Ok(Membership { cluster, members: members.into_iter().map(member_from_wire).collect(), last: MemberId(last) })
 }
 
-fn wire_snapshot(snapshot: &Snapshot) -> WireSnapshot {
-    let membership = Some(wire_membership(&snapshot.membership));
+fn snapshot_to_wire(snapshot: &Snapshot) -> WireSnapshot {
+    let membership = Some(membership_to_wire(&snapshot.membership));
     WireSnapshot { index: snapshot.index.0, term: snapshot.term.0, membership }
 }
 
@@ -221,7 +223,7 @@ fn snapshot_from_wire(snapshot: WireSnapshot) -> Result<Snapshot, Malformed> {
 
 /// Encodes the metadata for the first page of a snapshot file.
 pub(crate) fn encode_snapshot(snapshot: &Snapshot) -> Vec<u8> {
-    wire_snapshot(snapshot).encode_to_vec()
+    snapshot_to_wire(snapshot).encode_to_vec()
 }
 
 pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot, Malformed> {
@@ -230,7 +232,7 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot, Malformed> {
 
 /// Encodes an identity, as it is stored in a directory and sent to a host that joins.
 pub(crate) fn encode_identity(id: MemberId, founders: &Membership) -> Vec<u8> {
-    WireIdentity { id: id.0, founders: Some(wire_membership(founders)) }.encode_to_vec()
+    WireIdentity { id: id.0, founders: Some(membership_to_wire(founders)) }.encode_to_vec()
 }
 
 pub(crate) fn decode_identity(bytes: &[u8]) -> Result<(MemberId, Membership), Malformed> {
@@ -263,7 +265,7 @@ pub(crate) fn encode(message: eraftpb::Message, snapshot: Option<&Snapshot>) -> 
         reject_hint: message.reject_hint,
         request_snapshot: message.request_snapshot,
         context: message.context,
-        snapshot: snapshot.map(wire_snapshot),
+        snapshot: snapshot.map(snapshot_to_wire),
     }
     .encode_to_vec()
 }
@@ -293,7 +295,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
     if proposes && message.entries.is_empty() || (kind == Kind::MsgSnapshot) != message.snapshot.is_some() {
         return Err(Malformed);
     }
-    if !has_possible_numbers(&message, kind) {
+    if !has_valid_terms_and_indexes(&message, kind) {
         return Err(Malformed);
     }
     let mut entries = Vec::with_capacity(message.entries.len());
@@ -331,7 +333,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
 }
 
 /// Whether a message's terms and indexes are consistent and within bounds.
-fn has_possible_numbers(message: &Message, kind: eraftpb::MessageType) -> bool {
+fn has_valid_terms_and_indexes(message: &Message, kind: eraftpb::MessageType) -> bool {
     use eraftpb::MessageType as Kind;
     let &Message { from, term, log_term, index, commit, reject_hint, request_snapshot, .. } = message;
     let forwarded = matches!(kind, Kind::MsgPropose | Kind::MsgReadIndex);

@@ -29,13 +29,13 @@ pub(crate) enum Sector {
 }
 
 /// The number of sectors for `payload_bytes`; an empty batch needs one.
-pub(crate) fn count(payload_bytes: usize) -> usize {
+pub(crate) fn count_for_payload(payload_bytes: usize) -> usize {
     payload_bytes.div_ceil(PAYLOAD_BYTES).max(1)
 }
 
 /// Splits a batch into sectors, each with a header and a checksum.
-pub(crate) fn seal(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> {
-    let sectors = count(payload.len());
+pub(crate) fn encode_batch(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> {
+    let sectors = count_for_payload(payload.len());
     let mut out = vec![0; sectors * SECTOR_BYTES];
     for (number, sector) in out.chunks_exact_mut(SECTOR_BYTES).enumerate() {
         let part =
@@ -53,7 +53,7 @@ pub(crate) fn seal(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> {
 }
 
 /// Checks one sector of the segment numbered `segment`.
-pub(crate) fn inspect(sector: &[u8], segment: u32) -> Sector {
+pub(crate) fn decode_header(sector: &[u8], segment: u32) -> Sector {
     if sector.len() < SECTOR_BYTES {
         return Sector::Damaged;
     }
@@ -79,17 +79,17 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_damage_and_never_zero_or_whole() {
-        let sealed = seal(b"some payload", 7, 3);
-        assert_eq!(inspect(&sealed, 3), Sector::Whole { batch: 7, sector: 0, last: true, used: 12 });
-        assert_eq!(inspect(&sealed, 4), Sector::Damaged, "a sector of another segment");
+        let sealed = encode_batch(b"some payload", 7, 3);
+        assert_eq!(decode_header(&sealed, 3), Sector::Whole { batch: 7, sector: 0, last: true, used: 12 });
+        assert_eq!(decode_header(&sealed, 4), Sector::Damaged, "a sector of another segment");
         for bit in 0..SECTOR_BYTES * 8 {
             let mut flipped = sealed.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(inspect(&flipped, 3), Sector::Damaged, "bit {bit}");
+            assert_eq!(decode_header(&flipped, 3), Sector::Damaged, "bit {bit}");
         }
         let mut zero = vec![0; SECTOR_BYTES];
-        assert_eq!(inspect(&zero, 3), Sector::Zero);
+        assert_eq!(decode_header(&zero, 3), Sector::Zero);
         zero[100] = 4;
-        assert_eq!(inspect(&zero, 3), Sector::Damaged);
+        assert_eq!(decode_header(&zero, 3), Sector::Damaged);
     }
 }

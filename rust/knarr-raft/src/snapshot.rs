@@ -27,11 +27,11 @@ const INCOMING: &str = "incoming";
 /// How many bytes are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;
 
-fn name(index: u64) -> String {
+fn snapshot_file_name(index: u64) -> String {
     format!("snap-{index:016x}.snap")
 }
 
-fn index_of(name: &str) -> Option<u64> {
+fn parse_snapshot_index(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("snap-")?.strip_suffix(".snap")?;
     if digits.len() == 16 { u64::from_str_radix(digits, 16).ok() } else { None }
 }
@@ -63,7 +63,7 @@ impl<'a> SnapshotWriter<'a> {
     pub fn write_page(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         let length = bytes.len() as u32;
         self.buffer.extend(length.to_le_bytes());
-        self.buffer.extend(checksum(self.number, bytes).to_le_bytes());
+        self.buffer.extend(page_checksum(self.number, bytes).to_le_bytes());
         self.buffer.extend_from_slice(bytes);
         self.number += 1;
         if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
@@ -81,22 +81,22 @@ impl<'a> SnapshotWriter<'a> {
         self.write_page(&[])?;
         self.flush()?;
         self.file.sync_data()?;
-        make_newest(self.disk, TEMPORARY, self.index)?;
+        publish_snapshot_file(self.disk, TEMPORARY, self.index)?;
         Ok(self.offset)
     }
 }
 
 /// Removes the file of a writer that failed, because on a full disk it takes up space.
-pub fn discard(disk: &dyn Disk) -> Result<(), DiskError> {
+pub fn discard_unfinished(disk: &dyn Disk) -> Result<(), DiskError> {
     remove_leftover(disk, TEMPORARY)
 }
 
 /// Gives a complete and synced file its name as the snapshot at `index`, and removes older ones.
-fn make_newest(disk: &dyn Disk, file: &str, index: u64) -> Result<(), DiskError> {
-    disk.rename(file, &name(index))?;
+fn publish_snapshot_file(disk: &dyn Disk, file: &str, index: u64) -> Result<(), DiskError> {
+    disk.rename(file, &snapshot_file_name(index))?;
     disk.sync_dir()?;
     for old in disk.list()? {
-        if index_of(&old).is_some_and(|found| found < index) {
+        if parse_snapshot_index(&old).is_some_and(|found| found < index) {
             match disk.remove(&old) {
                 // Already removed: writing and receiving a snapshot can run concurrently, and both clean up.
                 Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => {}
@@ -109,7 +109,7 @@ fn make_newest(disk: &dyn Disk, file: &str, index: u64) -> Result<(), DiskError>
 
 /// The file of the newest snapshot, for sending it to another member. It stays readable when a newer one replaces it.
 pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn File>, DiskError> {
-    disk.open(&name(index.0))
+    disk.open(&snapshot_file_name(index.0))
 }
 
 /// A snapshot file that arrives in pieces. There may be several, because a new leader and the previous one may both
@@ -149,7 +149,7 @@ impl SnapshotReceiver {
     }
 
     /// Processes the next piece. False: it is not the expected one, so the sender has to start again.
-    pub fn write_piece(&mut self, piece: &message::Piece) -> Result<bool, DiskError> {
+    pub fn write_piece(&mut self, piece: &message::SnapshotPiece) -> Result<bool, DiskError> {
         if piece.offset != self.offset {
             return Ok(false);
         }
@@ -177,9 +177,9 @@ pub struct ReceivedSnapshot {
 }
 
 /// Installs a received snapshot as this member's newest snapshot.
-pub(crate) fn install(disk: &dyn Disk, mut received: ReceivedSnapshot) -> Result<SnapshotFile, DiskError> {
+pub(crate) fn install_snapshot(disk: &dyn Disk, mut received: ReceivedSnapshot) -> Result<SnapshotFile, DiskError> {
     if let Some(name) = received.name.name.take() {
-        make_newest(disk, &name, received.loaded.snapshot.index.0)?;
+        publish_snapshot_file(disk, &name, received.loaded.snapshot.index.0)?;
     }
     Ok(received.loaded)
 }
@@ -189,7 +189,7 @@ pub(crate) fn remove_incoming(disk: &dyn Disk) -> Result<(), DiskError> {
     disk.list()?.iter().filter(|name| name.starts_with(INCOMING)).try_for_each(|name| disk.remove(name))
 }
 
-fn checksum(number: u32, bytes: &[u8]) -> u32 {
+fn page_checksum(number: u32, bytes: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&number.to_le_bytes());
     crc.update(&(bytes.len() as u32).to_le_bytes());
@@ -210,14 +210,14 @@ pub(crate) struct SnapshotFile {
 }
 
 /// The newest snapshot's file, and the last entry that it contains.
-pub fn newest(disk: &dyn Disk) -> Result<Option<(String, LogIndex)>, DiskError> {
-    let index = disk.list()?.iter().filter_map(|name| index_of(name)).max();
-    Ok(index.map(|index| (name(index), LogIndex(index))))
+pub fn find_newest(disk: &dyn Disk) -> Result<Option<(String, LogIndex)>, DiskError> {
+    let index = disk.list()?.iter().filter_map(|name| parse_snapshot_index(name)).max();
+    Ok(index.map(|index| (snapshot_file_name(index), LogIndex(index))))
 }
 
 /// Reads and verifies the newest snapshot, if there is one.
-pub(crate) fn load(disk: &dyn Disk) -> Result<Option<SnapshotFile>, OpenError> {
-    let Some((file, index)) = newest(disk)? else { return Ok(None) };
+pub(crate) fn load_newest(disk: &dyn Disk) -> Result<Option<SnapshotFile>, OpenError> {
+    let Some((file, index)) = find_newest(disk)? else { return Ok(None) };
     let loaded = read(disk, &file)?;
     if loaded.snapshot.index != index {
         return Err(OpenError::Damaged { file, offset: 0, what: "the file has the name of another snapshot" });
@@ -237,7 +237,7 @@ fn read(disk: &dyn Disk, file: &str) -> Result<SnapshotFile, OpenError> {
         let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
         let crc = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
         let body = bytes.get(at + 8..at + 8 + length).ok_or_else(short)?;
-        if checksum(number, body) != crc {
+        if page_checksum(number, body) != crc {
             return Err(damaged(at, "a page's checksum does not match"));
         }
         let page = at + 8..at + 8 + length;

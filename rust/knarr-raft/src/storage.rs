@@ -14,7 +14,7 @@ use crate::membership::Membership;
 use crate::metadata::Snapshot;
 
 /// The end of the log. Applied entries that nobody needs are dropped; for Raft the log begins after them.
-pub(crate) struct Tail {
+pub(crate) struct LogTail {
     pub hard: HardState,
     pub conf: ConfState,
     pub entries: VecDeque<RaftEntry>,
@@ -27,7 +27,7 @@ pub(crate) struct Tail {
     pub wants_snapshot: Cell<bool>,
 }
 
-impl Tail {
+impl LogTail {
     pub fn last_index(&self) -> u64 {
         self.before.0 + self.entries.len() as u64
     }
@@ -47,7 +47,7 @@ impl Tail {
     }
 
     /// Discards all entries, and continues the log after `snapshot`.
-    pub fn restart(&mut self, snapshot: SnapshotMetadata) {
+    pub fn reset_to_snapshot(&mut self, snapshot: SnapshotMetadata) {
         self.entries.clear();
         self.bytes = 0;
         self.before = (snapshot.index, snapshot.term);
@@ -80,7 +80,7 @@ impl Tail {
     }
 }
 
-impl Storage for Tail {
+impl Storage for LogTail {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState::new(self.hard.clone(), self.conf.clone()))
     }
@@ -118,7 +118,7 @@ impl Storage for Tail {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(Tail::last_index(self))
+        Ok(LogTail::last_index(self))
     }
 
     fn snapshot(&self, request: u64, to: u64) -> raft::Result<RaftSnapshot> {
@@ -142,7 +142,7 @@ impl Storage for Tail {
     }
 }
 
-pub(crate) fn metadata(snapshot: &Snapshot) -> SnapshotMetadata {
+pub(crate) fn to_raft_metadata(snapshot: &Snapshot) -> SnapshotMetadata {
     let mut metadata = SnapshotMetadata { index: snapshot.index.0, term: snapshot.term.0, ..Default::default() };
     metadata.set_conf_state(conf_state(&snapshot.membership));
     metadata
@@ -155,28 +155,32 @@ pub(crate) fn conf_state(membership: &Membership) -> ConfState {
 /// Builds the in-memory log from the entries after the snapshot.
 ///
 /// Errors: committed entries are missing.
-pub(crate) fn build_tail(hard: StoredHardState, entries: Vec<Entry>, snapshot: &Snapshot) -> Result<Tail, OpenError> {
+pub(crate) fn build_tail(
+    hard: StoredHardState,
+    entries: Vec<Entry>,
+    snapshot: &Snapshot,
+) -> Result<LogTail, OpenError> {
     // A snapshot contains only committed entries, but the commit index in the stored hard state may be lower.
     let commit = hard.commit.max(snapshot.index.0);
     let hard = HardState { term: hard.term.max(snapshot.term.0), vote: hard.vote, commit, ..HardState::default() };
     let before = (snapshot.index.0, snapshot.term.0);
-    let mut tail = Tail {
+    let mut tail = LogTail {
         hard,
         conf: conf_state(&snapshot.membership),
         entries: Default::default(),
         bytes: 0,
         before,
-        snapshot: (snapshot.index.0 > 0).then(|| metadata(snapshot)),
+        snapshot: (snapshot.index.0 > 0).then(|| to_raft_metadata(snapshot)),
         wants_snapshot: Default::default(),
     };
-    tail.append(entries.into_iter().filter(|entry| entry.index > before.0).map(to_raft).collect());
+    tail.append(entries.into_iter().filter(|entry| entry.index > before.0).map(entry_to_raft).collect());
     if commit > tail.last_index() {
         return Err(OpenError::Truncated { last: LogIndex(tail.last_index()), committed: LogIndex(commit) });
     }
     Ok(tail)
 }
 
-pub(crate) fn from_raft(entry: &RaftEntry) -> Entry {
+pub(crate) fn entry_from_raft(entry: &RaftEntry) -> Entry {
     let kind = match entry.entry_type {
         EntryType::EntryNormal => 0,
         EntryType::EntryConfChange => 1,
@@ -185,7 +189,7 @@ pub(crate) fn from_raft(entry: &RaftEntry) -> Entry {
     Entry { index: entry.index, term: entry.term, kind, data: entry.data.clone() }
 }
 
-pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
+pub(crate) fn entry_to_raft(entry: Entry) -> RaftEntry {
     let entry_type = match entry.kind {
         1 => EntryType::EntryConfChange,
         2 => EntryType::EntryConfChangeV2,

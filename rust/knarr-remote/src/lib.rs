@@ -19,9 +19,9 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method};
 use knarr_base::{BoxFuture, Term};
 use knarr_client::{Call, Client, Follow, Observer};
-use knarr_io::scheduler::{Cluster, ObjectHandler, Write, binding};
+use knarr_io::scheduler::{Cluster, ObjectHandler, Write, build_binding};
 use knarr_scheduler::Assignment;
-use knarr_scheduler::changes::{SUBJECTS, Subject};
+use knarr_scheduler::changes::{WATCHED_KINDS, WatchedKind};
 use knarr_value::{Map, Str, Value, json};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -68,10 +68,10 @@ impl RemoteCluster {
     }
 
     /// Whether the server has a kind. Waits until it responds.
-    fn serves(&self, path: &str) -> bool {
+    fn serves_resource(&self, path: &str) -> bool {
         let mut logged = false;
         while !self.inbox.is_stopped() {
-            let asked = call(Method::GET, format!("{path}?limit=1"), None, JSON);
+            let asked = build_call(Method::GET, format!("{path}?limit=1"), None, JSON);
             match self.runtime.block_on(self.client.request(&asked)) {
                 Ok(answer) => return answer.code != 404,
                 Err(_) if logged => {}
@@ -119,16 +119,16 @@ impl Cluster for RemoteCluster {
         self.end_watches();
         self.inbox.clear();
         let mut lists = 0;
-        for (at, (subject, group, plural, _)) in SUBJECTS.iter().enumerate() {
-            let path = path(group, "", plural);
-            if !self.serves(&path) {
+        for (at, (subject, group, plural, _)) in WATCHED_KINDS.iter().enumerate() {
+            let path = collection_path(group, "", plural);
+            if !self.serves_resource(&path) {
                 continue;
             }
             // Skip terminated pods, because they use no resources.
             let running = "fieldSelector=status.phase%21%3DSucceeded%2Cstatus.phase%21%3DFailed";
             let follow = Follow {
                 path,
-                select: if *subject == Subject::Pod { running.into() } else { String::new() },
+                select: if *subject == WatchedKind::Pod { running.into() } else { String::new() },
                 accept: HeaderValue::from_static(JSON),
                 list_accept: HeaderValue::from_static(JSON),
                 page: PAGE,
@@ -145,7 +145,7 @@ impl Cluster for RemoteCluster {
 
     fn take(&self, limit: Duration, each: ObjectHandler<'_>) {
         for ((at, namespace, name), object) in self.inbox.take(limit) {
-            each(SUBJECTS[at].0, &namespace, &name, object.as_ref());
+            each(WATCHED_KINDS[at].0, &namespace, &name, object.as_ref());
         }
     }
 
@@ -162,8 +162,8 @@ impl Cluster for RemoteCluster {
             .iter()
             .map(|assignment| {
                 let Assignment { namespace, name, .. } = assignment;
-                let path = format!("{}/{name}/binding", path("", namespace, "pods"));
-                call(Method::POST, path, Some(&binding(assignment)), JSON)
+                let path = format!("{}/{name}/binding", collection_path("", namespace, "pods"));
+                build_call(Method::POST, path, Some(&build_binding(assignment)), JSON)
             })
             .collect();
         let client = self.client.clone();
@@ -177,7 +177,7 @@ impl Cluster for RemoteCluster {
     }
 
     fn write(&self, _term: Term, write: Write) -> BoxFuture<bool> {
-        let (client, call) = (self.client.clone(), request(write));
+        let (client, call) = (self.client.clone(), build_write_call(write));
         Box::pin(async move { send(&client, &call).await })
     }
 }
@@ -186,36 +186,43 @@ async fn send(client: &Client, call: &Call) -> bool {
     client.request(call).await.is_ok_and(|answer| answer.code < 300)
 }
 
-fn request(write: Write) -> Call {
+fn build_write_call(write: Write) -> Call {
     match write {
         Write::Status { namespace, name, patch } => {
-            let path = format!("{}/{name}/status", path("", &namespace, "pods"));
-            call(Method::PATCH, path, Some(&patch), "application/strategic-merge-patch+json")
+            let path = format!("{}/{name}/status", collection_path("", &namespace, "pods"));
+            build_call(Method::PATCH, path, Some(&patch), "application/strategic-merge-patch+json")
         }
         Write::Evict { namespace, name, uid } => {
             let map = |key: &str, value: Value| Value::Map([(Str::from(key), value)].into_iter().collect::<Map>());
             let options = map("preconditions", map("uid", uid.into()));
-            call(Method::DELETE, format!("{}/{name}", path("", &namespace, "pods")), Some(&options), JSON)
+            build_call(
+                Method::DELETE,
+                format!("{}/{name}", collection_path("", &namespace, "pods")),
+                Some(&options),
+                JSON,
+            )
         }
-        Write::Event { namespace, event } => call(Method::POST, path("", &namespace, "events"), Some(&event), JSON),
+        Write::Event { namespace, event } => {
+            build_call(Method::POST, collection_path("", &namespace, "events"), Some(&event), JSON)
+        }
         Write::Volume { name, patch } => {
-            let path = format!("{}/{name}", path("", "", "persistentvolumes"));
-            call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
+            let path = format!("{}/{name}", collection_path("", "", "persistentvolumes"));
+            build_call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
         }
         Write::Claim { namespace, name, patch } => {
-            let path = format!("{}/{name}", path("", &namespace, "persistentvolumeclaims"));
-            call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
+            let path = format!("{}/{name}", collection_path("", &namespace, "persistentvolumeclaims"));
+            build_call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
         }
     }
 }
 
 /// The path of a collection. An empty namespace means all namespaces.
-fn path(group: &str, namespace: &str, plural: &str) -> String {
+fn collection_path(group: &str, namespace: &str, plural: &str) -> String {
     let root = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}/v1") };
     if namespace.is_empty() { format!("{root}/{plural}") } else { format!("{root}/namespaces/{namespace}/{plural}") }
 }
 
-fn call(method: Method, path: String, body: Option<&Value>, content_type: &'static str) -> Call {
+fn build_call(method: Method, path: String, body: Option<&Value>, content_type: &'static str) -> Call {
     Call {
         method,
         path,

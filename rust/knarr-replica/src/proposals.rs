@@ -66,7 +66,7 @@ impl<R> Proposals<R> {
     }
 
     /// Whether a batch comes from this incarnation of this member.
-    pub fn is_ours(&self, member: MemberId, incarnation: u64) -> bool {
+    pub fn is_own_incarnation(&self, member: MemberId, incarnation: u64) -> bool {
         (member, incarnation) == (self.member, self.incarnation)
     }
 
@@ -84,7 +84,7 @@ impl<R> Proposals<R> {
         self.sequence + 1 - self.waiting.len() as u64
     }
 
-    fn push(&mut self, group: &mut Group, sequence: u64, command: &[u8]) -> bool {
+    fn push_to_batch(&mut self, group: &mut Group, sequence: u64, command: &[u8]) -> bool {
         let floor = self.first_sequence();
         let open = self.batch.get_or_insert_with(|| Batch::new(self.member, self.incarnation, floor));
         open.push(sequence, command);
@@ -109,14 +109,14 @@ impl<R> Proposals<R> {
     }
 
     /// Adds an internal command, which has no caller and does not count against the queue's limit.
-    pub fn submit_own(&mut self, group: &mut Group, now: u64, command: Vec<u8>) {
+    pub fn submit_internal(&mut self, group: &mut Group, now: u64, command: Vec<u8>) {
         self.enqueue(group, now, command, None, None);
     }
 
     fn enqueue(&mut self, group: &mut Group, now: u64, command: Vec<u8>, bytes: Option<usize>, reply: Option<R>) {
         self.sequence += 1;
         let sequence = self.sequence;
-        let alone = group.membership().is_alone(self.member);
+        let alone = group.membership().is_only_member(self.member);
         if self.waiting.is_empty() {
             self.leader = leader_of(group);
             self.progressed_at = now;
@@ -124,7 +124,7 @@ impl<R> Proposals<R> {
         let known = self.leader.is_some() && self.leader == leader_of(group);
         self.waiting.push_back(Some(PendingProposal { command: Vec::new(), bytes, reply, since: now, sent: known }));
         if known {
-            self.push(group, sequence, &command);
+            self.push_to_batch(group, sequence, &command);
         }
         if !(alone && known)
             && let Some(Some(waiting)) = self.waiting.back_mut()
@@ -136,7 +136,7 @@ impl<R> Proposals<R> {
     /// Resends the pending proposals after a change of leader, or after [`RETRY_TICKS`] without progress.
     pub fn resend(&mut self, group: &mut Group, now: u64) {
         let leader = leader_of(group);
-        let lost = !group.leads() && now - self.progressed_at >= RETRY_TICKS;
+        let lost = !group.is_leader() && now - self.progressed_at >= RETRY_TICKS;
         if self.waiting.is_empty() || leader.is_none() || leader == self.leader && !lost {
             return;
         }
@@ -158,7 +158,7 @@ impl<R> Proposals<R> {
         self.waiting = waiting;
         for (sequence, command) in commands {
             if self.leader.is_some() {
-                self.push(group, sequence, &command);
+                self.push_to_batch(group, sequence, &command);
             }
             if let Some(Some(waiting)) = self.waiting.get_mut((sequence - first) as usize) {
                 waiting.command = command;
@@ -174,11 +174,11 @@ impl<R> Proposals<R> {
             self.progressed_at = now;
         }
         let waiting = self.waiting.get_mut(at)?.take()?;
-        self.settle(waiting.bytes);
+        self.record_completion(waiting.bytes);
         waiting.reply
     }
 
-    fn settle(&mut self, bytes: Option<usize>) {
+    fn record_completion(&mut self, bytes: Option<usize>) {
         self.count += usize::from(bytes.is_some());
         self.bytes += bytes.unwrap_or(0);
         while let Some(None) = self.waiting.front() {
@@ -195,7 +195,7 @@ impl<R> Proposals<R> {
         {
             let error = if given_up.sent { StoreError::OutcomeUnknown } else { StoreError::NoLeader };
             answers.extend(given_up.reply.map(|reply| (reply, error)));
-            self.settle(given_up.bytes);
+            self.record_completion(given_up.bytes);
         }
         Completions { answers, count: std::mem::take(&mut self.count), bytes: std::mem::take(&mut self.bytes) }
     }

@@ -35,7 +35,7 @@ struct ConfirmedBatch<R> {
     reads: Vec<PendingRead<R>>,
 }
 
-pub(crate) struct Reads<R> {
+pub(crate) struct ReadIndexQueue<R> {
     /// The reads that wait for the next request.
     queued: Vec<PendingRead<R>>,
     unconfirmed: Option<UnconfirmedBatch<R>>,
@@ -44,7 +44,7 @@ pub(crate) struct Reads<R> {
     context: u64,
 }
 
-impl<R> Reads<R> {
+impl<R> ReadIndexQueue<R> {
     pub fn new() -> Self {
         Self { queued: Vec::new(), unconfirmed: None, confirmed: Vec::new(), context: 0 }
     }

@@ -9,7 +9,7 @@ use knarr_base::{Disk, MemberId, Rng};
 use knarr_raft::{Group, Identity, Snapshot, SnapshotWriter, identity, snapshot};
 use knarr_store::{Machine, run_sequentially};
 
-use crate::replica::{OpenError, restore};
+use crate::replica::{OpenError, restore_machine};
 
 /// The bound of the search for old member ids. It is far more than a cluster ever assigns.
 const MEMBER_IDS_MAX: u64 = 1 << 16;
@@ -36,7 +36,9 @@ pub fn recover(
 ) -> Result<(), OpenError> {
     let mut started = Group::open(disk.clone(), raft, rng)?;
     let machine = match started.pages.take() {
-        Some(pages) => restore(&pages, started.group.applied(), run_sequentially).map_err(OpenError::Malformed)?,
+        Some(pages) => {
+            restore_machine(&pages, started.group.applied(), run_sequentially).map_err(OpenError::Malformed)?
+        }
         None => Machine::new(),
     };
     let mut last = (started.group.applied(), started.group.term());
@@ -63,7 +65,7 @@ pub fn recover(
 pub fn create_from_snapshot(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> Result<(), OpenError> {
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     let (old, pages) = snapshot::read_file(disk, name)?;
-    let machine = restore(&pages, old.index, run_sequentially).map_err(OpenError::Malformed)?;
+    let machine = restore_machine(&pages, old.index, run_sequentially).map_err(OpenError::Malformed)?;
     let founder = &with_old_ids_reserved(founder, &machine);
     let snapshot = Snapshot { membership: founder.founders.clone(), ..old };
     let mut writer = SnapshotWriter::new(disk, &snapshot).map_err(failed)?;

@@ -19,13 +19,13 @@ use knarr_base::limits::{
 use knarr_base::{Disk, LogIndex, MemberId, Net, Rng};
 use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, ReceivedSnapshot, Snapshot};
 use knarr_store::{
-    Command, CommandOutcome, JobRunner, Machine, Pin, Standing, StoreError, encode_command, run_sequentially,
+    Command, CommandOutcome, JobRunner, Machine, SnapshotPin, Standing, StoreError, encode_command, run_sequentially,
 };
 use tracing::info;
 
 use crate::LEVEL;
 use crate::proposals::Proposals;
-use crate::reads::Reads;
+use crate::reads::ReadIndexQueue;
 
 /// The options for opening a member.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            raft: knarr_raft::Options::alone(),
+            raft: knarr_raft::Options::single_member(),
             snapshot_log_bytes_min: SNAPSHOT_LOG_BYTES_MIN,
             level: LEVEL,
             spread: run_sequentially,
@@ -105,7 +105,7 @@ pub struct MemberStatus {
 /// The progress of catching up after a start or a long time without a leader. A member does not serve until it has
 /// caught up, so that clients use another member instead of waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CatchUp {
+enum CatchUpState {
     Due,
     Requested,
     Done,
@@ -118,8 +118,8 @@ pub struct Replica<R> {
     options: Options,
     proposals: Proposals<R>,
     /// Pending reads. A read without a caller is internal, and completes when this member has caught up.
-    reads: Reads<Option<R>>,
-    catching_up: CatchUp,
+    reads: ReadIndexQueue<Option<R>>,
+    catching_up: CatchUpState,
     /// The last tick with a known leader.
     leader_seen_at: u64,
     ticks: u64,
@@ -137,7 +137,11 @@ pub struct Replica<R> {
 
 /// Restores the state from the pages of the snapshot at `index`. Errors: they are invalid or belong to another
 /// snapshot.
-pub(crate) fn restore(pages: &[Bytes], index: LogIndex, spread: JobRunner) -> Result<Machine, knarr_store::Malformed> {
+pub(crate) fn restore_machine(
+    pages: &[Bytes],
+    index: LogIndex,
+    spread: JobRunner,
+) -> Result<Machine, knarr_store::Malformed> {
     let machine = Machine::restore(pages, spread)?;
     if machine.applied() == index { Ok(machine) } else { Err(knarr_store::Malformed("snapshot: index")) }
 }
@@ -149,7 +153,9 @@ impl<R> Replica<R> {
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<Self, OpenError> {
         let mut started = Group::open(disk, options.raft.clone(), rng)?;
         let machine = match started.pages.take() {
-            Some(pages) => restore(&pages, started.group.applied(), options.spread).map_err(OpenError::Malformed)?,
+            Some(pages) => {
+                restore_machine(&pages, started.group.applied(), options.spread).map_err(OpenError::Malformed)?
+            }
             None => Machine::new(),
         };
         let known = options.level;
@@ -162,8 +168,8 @@ impl<R> Replica<R> {
             machine: Arc::new(machine),
             options,
             proposals: Proposals::new(member, 0),
-            reads: Reads::new(),
-            catching_up: CatchUp::Due,
+            reads: ReadIndexQueue::new(),
+            catching_up: CatchUpState::Due,
             leader_seen_at: 0,
             ticks: 0,
             campaign_at: None,
@@ -215,7 +221,7 @@ impl<R> Replica<R> {
 
     /// The number of log entries with commands in this incarnation.
     #[must_use]
-    pub fn entries(&self) -> u64 {
+    pub fn proposed_entry_count(&self) -> u64 {
         self.proposals.entries
     }
 
@@ -251,15 +257,15 @@ impl<R> Replica<R> {
     /// A member closed its connection. If it is the leader, the others need not wait for its timeout. They start
     /// elections one after the other, so that they do not split the votes.
     pub fn report_disconnect(&mut self, member: MemberId) {
-        if self.group.leader() != Some(member) || self.group.leads() {
+        if self.group.leader() != Some(member) || self.group.is_leader() {
             return;
         }
         self.group.clear_leader();
-        self.schedule_campaign(1 + self.rank(member) * STAGGER_TICKS);
+        self.schedule_campaign(1 + self.campaign_rank(member) * STAGGER_TICKS);
     }
 
     /// This member's position among the remaining voters.
-    fn rank(&self, lost: MemberId) -> u64 {
+    fn campaign_rank(&self, lost: MemberId) -> u64 {
         let me = self.group.identity().id;
         let before = self.membership().members.iter().filter(|member| member.voter && member.id != lost);
         before.take_while(|member| member.id < me).count() as u64
@@ -299,8 +305,8 @@ impl<R> Replica<R> {
         self.group.tick();
         if self.group.leader().is_some() {
             self.leader_seen_at = self.ticks;
-        } else if self.ticks - self.leader_seen_at > SILENT_TICKS_MAX && self.catching_up == CatchUp::Done {
-            self.catching_up = CatchUp::Due;
+        } else if self.ticks - self.leader_seen_at > SILENT_TICKS_MAX && self.catching_up == CatchUpState::Done {
+            self.catching_up = CatchUpState::Due;
         }
         if self.group.leader().is_some() {
             self.campaign_at = None;
@@ -309,12 +315,12 @@ impl<R> Replica<R> {
             self.schedule_campaign(STAGGER_TICKS * self.membership().members.len() as u64);
         }
         if self.group.is_established_leader() {
-            self.promote();
+            self.promote_learner();
         }
     }
 
     /// Promotes a learner to voter once it has caught up.
-    fn promote(&mut self) {
+    fn promote_learner(&mut self) {
         // A learner without any entry has not caught up, however short the log: it may need a large snapshot.
         let last = self.group.last_index().0;
         let caught_up = |lag: u64| lag <= PROMOTION_LAG_MAX && lag < last;
@@ -327,7 +333,7 @@ impl<R> Replica<R> {
     }
 
     /// The command that raises the feature level, if all members support a higher one.
-    fn level_upgrade(&self) -> Option<Command> {
+    fn level_upgrade_command(&self) -> Option<Command> {
         let me = self.group.identity().id;
         let known = |member: &Member| {
             if member.id == me { Some(self.options.level) } else { self.levels.get(&member.id).copied() }
@@ -344,10 +350,10 @@ impl<R> Replica<R> {
         // Raise the feature level here and not in `tick`, because an idle single member gets no ticks.
         if self.group.is_established_leader()
             && self.proposals.is_empty()
-            && let Some(raise) = self.level_upgrade()
+            && let Some(raise) = self.level_upgrade_command()
             && let Ok(command) = encode_command(&raise)
         {
-            self.proposals.submit_own(&mut self.group, self.ticks, command);
+            self.proposals.submit_internal(&mut self.group, self.ticks, command);
             let raised = self.run_round(net)?;
             output.answers.extend(raised.answers);
             output.applied |= raised.applied;
@@ -365,8 +371,8 @@ impl<R> Replica<R> {
         // Keep entries for absent members while replaying them is faster than sending a snapshot.
         self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
-            if self.catching_up == CatchUp::Due && self.group.leader().is_some() && !self.group.leads() {
-                self.catching_up = CatchUp::Requested;
+            if self.catching_up == CatchUpState::Due && self.group.leader().is_some() && !self.group.is_leader() {
+                self.catching_up = CatchUpState::Requested;
                 self.reads.add(self.ticks, None);
             }
             self.proposals.flush(&mut self.group);
@@ -375,7 +381,8 @@ impl<R> Replica<R> {
             let leader = self.group.leader();
             let done = self.group.process_ready(net).map_err(FatalError::Disk)?;
             if let Some((snapshot, pages, bytes)) = done.restored {
-                let newer = restore(&pages, snapshot.index, self.options.spread).map_err(FatalError::Malformed)?;
+                let newer =
+                    restore_machine(&pages, snapshot.index, self.options.spread).map_err(FatalError::Malformed)?;
                 output.gap |= !self.machine.replace(newer);
                 self.snapshot_bytes = bytes;
                 info!(member = self.group.identity().id.0, index = snapshot.index.0, bytes, "snapshot installed");
@@ -394,7 +401,7 @@ impl<R> Replica<R> {
                 for (id, answer) in
                     self.machine.apply(entry.index, entry.term, entry.data).map_err(FatalError::Malformed)?
                 {
-                    if self.proposals.is_ours(id.member, id.incarnation)
+                    if self.proposals.is_own_incarnation(id.member, id.incarnation)
                         && let Some(reply) = self.proposals.complete(self.ticks, id.sequence)
                     {
                         output.answers.push((reply, answer));
@@ -413,12 +420,12 @@ impl<R> Replica<R> {
         for (reply, answer) in self.reads.take_finished(self.group.applied(), self.ticks) {
             match reply {
                 Some(reply) => output.answers.push((reply, answer.map(|()| CommandOutcome::Done))),
-                None if answer.is_ok() => self.catching_up = CatchUp::Done,
-                None => self.catching_up = CatchUp::Due,
+                None if answer.is_ok() => self.catching_up = CatchUpState::Done,
+                None => self.catching_up = CatchUpState::Due,
             }
         }
         if self.group.is_established_leader() {
-            self.catching_up = CatchUp::Done;
+            self.catching_up = CatchUpState::Done;
         }
         Ok(output)
     }
@@ -431,7 +438,9 @@ impl<R> Replica<R> {
     /// Whether the driver must call [`Replica::tick`]; false for an idle single member.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
-        !self.membership().is_alone(self.group.identity().id) || !self.proposals.is_empty() || !self.reads.is_empty()
+        !self.membership().is_only_member(self.group.identity().id)
+            || !self.proposals.is_empty()
+            || !self.reads.is_empty()
     }
 
     /// The state of this member.
@@ -445,8 +454,8 @@ impl<R> Replica<R> {
             term: self.group.term(),
             leader,
             leads: self.group.is_established_leader() && !removed,
-            serves: leader.is_some() && self.catching_up == CatchUp::Done,
-            alone: !removed && self.group.is_established_leader() && self.membership().is_alone(member),
+            serves: leader.is_some() && self.catching_up == CatchUpState::Done,
+            alone: !removed && self.group.is_established_leader() && self.membership().is_only_member(member),
             level: self.machine.level(),
         }
     }
@@ -459,7 +468,8 @@ impl<R> Replica<R> {
             let progress = self.group.progress(member.id);
             let silent = progress.and_then(|progress| progress.silent_ticks);
             let heard = member.id == me || silent.is_some_and(|ticks| ticks <= SILENT_TICKS_MAX);
-            let lag = progress.filter(|_| self.group.leads()).map(|progress| last.0 - progress.matched.0.min(last.0));
+            let lag =
+                progress.filter(|_| self.group.is_leader()).map(|progress| last.0 - progress.matched.0.min(last.0));
             MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active: heard, lag }
         };
         self.membership().members.iter().map(status).collect()
@@ -473,7 +483,7 @@ impl<R> Replica<R> {
 
     /// Starts a snapshot if one is due, or `wanted`. Returns the state to read, and its metadata. There is only one at
     /// a time; [`Replica::end_snapshot`] ends it.
-    pub fn begin_snapshot(&mut self, wanted: bool) -> Option<(Snapshot, Pin)> {
+    pub fn begin_snapshot(&mut self, wanted: bool) -> Option<(Snapshot, SnapshotPin)> {
         let grown = (self.snapshot_bytes * SNAPSHOT_LOG_RATIO).max(self.options.snapshot_log_bytes_min);
         let due = self.group.log_bytes() >= grown;
         if self.writing || !(due || wanted || self.group.wants_snapshot()) || self.group.applied().0 == 0 {
@@ -488,7 +498,12 @@ impl<R> Replica<R> {
 
     /// Ends the snapshot in progress. `bytes` is the size of its durable file, or None if the disk was full. In that
     /// case the log keeps growing, and the next snapshot is due as usual.
-    pub fn end_snapshot(&mut self, snapshot: &Snapshot, pin: Pin, bytes: Option<u64>) -> Result<(), FatalError> {
+    pub fn end_snapshot(
+        &mut self,
+        snapshot: &Snapshot,
+        pin: SnapshotPin,
+        bytes: Option<u64>,
+    ) -> Result<(), FatalError> {
         self.machine.unpin(pin);
         self.group.end_snapshot(bytes.map(|_| snapshot)).map_err(FatalError::Disk)?;
         self.writing = false;

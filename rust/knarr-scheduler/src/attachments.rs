@@ -26,7 +26,7 @@ pub struct Attachments {
 
 impl Attachments {
     /// Counts the claims of a pod that was added to a node (`sign` 1) or removed (-1).
-    pub fn count(&mut self, node: &Str, pod: &Pod, sign: i64) {
+    pub fn count_pod_claims(&mut self, node: &Str, pod: &Pod, sign: i64) {
         for used in &pod.claims {
             let claim = (pod.namespace.clone(), used.name.clone());
             let there = self.claims.entry(node.clone()).or_default();
@@ -74,7 +74,7 @@ impl Attachments {
 
     /// Whether attaching `wanted` keeps the node within its drivers' limits. `of_claim` and `of_volume` look up the
     /// attachment of a claim and of a PersistentVolume.
-    pub fn allow(
+    pub fn is_within_limits(
         &self,
         node: &str,
         wanted: &[Attachment],

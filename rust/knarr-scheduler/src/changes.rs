@@ -6,7 +6,7 @@ use crate::Scheduler;
 
 /// A kind of object that the scheduler reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum WatchedKind {
     Node,
     Budget,
     Namespace,
@@ -25,32 +25,32 @@ pub enum Subject {
 
 /// (what, group, resource, kind), all in version v1. Pods are last, because the other objects are needed to judge them.
 /// A server may lack all of them but nodes and pods.
-pub static SUBJECTS: [(Subject, &str, &str, &str); 15] = [
-    (Subject::Node, "", "nodes", "Node"),
-    (Subject::Budget, "policy", "poddisruptionbudgets", "PodDisruptionBudget"),
-    (Subject::Namespace, "", "namespaces", "Namespace"),
-    (Subject::Owner("Service"), "", "services", "Service"),
-    (Subject::Owner("ReplicationController"), "", "replicationcontrollers", "ReplicationController"),
-    (Subject::Owner("ReplicaSet"), "apps", "replicasets", "ReplicaSet"),
-    (Subject::Owner("StatefulSet"), "apps", "statefulsets", "StatefulSet"),
-    (Subject::StorageClass, "storage.k8s.io", "storageclasses", "StorageClass"),
-    (Subject::Volume, "", "persistentvolumes", "PersistentVolume"),
-    (Subject::Claim, "", "persistentvolumeclaims", "PersistentVolumeClaim"),
-    (Subject::VolumeLimits, "storage.k8s.io", "csinodes", "CSINode"),
-    (Subject::VolumeAttachment, "storage.k8s.io", "volumeattachments", "VolumeAttachment"),
-    (Subject::Driver, "storage.k8s.io", "csidrivers", "CSIDriver"),
-    (Subject::StorageCapacity, "storage.k8s.io", "csistoragecapacities", "CSIStorageCapacity"),
-    (Subject::Pod, "", "pods", "Pod"),
+pub static WATCHED_KINDS: [(WatchedKind, &str, &str, &str); 15] = [
+    (WatchedKind::Node, "", "nodes", "Node"),
+    (WatchedKind::Budget, "policy", "poddisruptionbudgets", "PodDisruptionBudget"),
+    (WatchedKind::Namespace, "", "namespaces", "Namespace"),
+    (WatchedKind::Owner("Service"), "", "services", "Service"),
+    (WatchedKind::Owner("ReplicationController"), "", "replicationcontrollers", "ReplicationController"),
+    (WatchedKind::Owner("ReplicaSet"), "apps", "replicasets", "ReplicaSet"),
+    (WatchedKind::Owner("StatefulSet"), "apps", "statefulsets", "StatefulSet"),
+    (WatchedKind::StorageClass, "storage.k8s.io", "storageclasses", "StorageClass"),
+    (WatchedKind::Volume, "", "persistentvolumes", "PersistentVolume"),
+    (WatchedKind::Claim, "", "persistentvolumeclaims", "PersistentVolumeClaim"),
+    (WatchedKind::VolumeLimits, "storage.k8s.io", "csinodes", "CSINode"),
+    (WatchedKind::VolumeAttachment, "storage.k8s.io", "volumeattachments", "VolumeAttachment"),
+    (WatchedKind::Driver, "storage.k8s.io", "csidrivers", "CSIDriver"),
+    (WatchedKind::StorageCapacity, "storage.k8s.io", "csistoragecapacities", "CSIStorageCapacity"),
+    (WatchedKind::Pod, "", "pods", "Pod"),
 ];
 
 /// Classifies an object by its apiVersion and kind. Returns None if the scheduler does not read that kind.
-pub fn subject_of(object: &Value) -> Option<Subject> {
+pub fn watched_kind_of(object: &Value) -> Option<WatchedKind> {
     let (group, version) = match object.str_at(&["apiVersion"]) {
         "" => ("", "v1"),
         text => text.split_once('/').unwrap_or(("", text)),
     };
     let kind = object.str_at(&["kind"]);
-    let found = SUBJECTS.iter().find(|(_, of, _, name)| (*of, *name) == (group, kind) && version == "v1");
+    let found = WATCHED_KINDS.iter().find(|(_, of, _, name)| (*of, *name) == (group, kind) && version == "v1");
     found.map(|(subject, ..)| *subject)
 }
 
@@ -64,22 +64,24 @@ pub fn default_namespace(mut object: Value) -> Value {
 
 impl Scheduler {
     /// Adds or updates an object, or removes it if `object` is None.
-    pub fn change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
+    pub fn apply_change(&mut self, subject: WatchedKind, namespace: &str, name: &str, object: Option<&Value>) {
         match (subject, object) {
-            (Subject::Pod, Some(object)) => self.put_pod(object),
-            (Subject::Pod, None) => self.remove_pod(namespace, name),
-            (Subject::Node, Some(object)) => self.put_node(object),
-            (Subject::Node, None) => self.remove_node(name),
-            (Subject::Budget, _) => self.put_budget(namespace, name, object),
-            (Subject::Namespace, _) => self.put_namespace(name, object),
-            (Subject::Owner(kind), _) => self.put_owner(kind, namespace, name, object),
-            (Subject::StorageClass, _) => self.change_volumes(|known| known.put_class(name, object)),
-            (Subject::Volume, _) => self.change_volumes(|known| known.put_volume(name, object)),
-            (Subject::Claim, _) => self.change_volumes(|known| known.put_claim(namespace, name, object)),
-            (Subject::VolumeLimits, _) => self.change_volumes(|known| known.attachments.put_limits(name, object)),
-            (Subject::Driver, _) => self.change_capacity(|known| known.put_driver(name, object)),
-            (Subject::StorageCapacity, _) => self.change_capacity(|known| known.put_capacity(namespace, name, object)),
-            (Subject::VolumeAttachment, _) => {
+            (WatchedKind::Pod, Some(object)) => self.put_pod(object),
+            (WatchedKind::Pod, None) => self.remove_pod(namespace, name),
+            (WatchedKind::Node, Some(object)) => self.put_node(object),
+            (WatchedKind::Node, None) => self.remove_node(name),
+            (WatchedKind::Budget, _) => self.put_budget(namespace, name, object),
+            (WatchedKind::Namespace, _) => self.put_namespace(name, object),
+            (WatchedKind::Owner(kind), _) => self.put_owner(kind, namespace, name, object),
+            (WatchedKind::StorageClass, _) => self.change_volumes(|known| known.put_class(name, object)),
+            (WatchedKind::Volume, _) => self.change_volumes(|known| known.put_volume(name, object)),
+            (WatchedKind::Claim, _) => self.change_volumes(|known| known.put_claim(namespace, name, object)),
+            (WatchedKind::VolumeLimits, _) => self.change_volumes(|known| known.attachments.put_limits(name, object)),
+            (WatchedKind::Driver, _) => self.change_capacity(|known| known.put_driver(name, object)),
+            (WatchedKind::StorageCapacity, _) => {
+                self.change_capacity(|known| known.put_capacity(namespace, name, object))
+            }
+            (WatchedKind::VolumeAttachment, _) => {
                 self.change_volumes(|known| known.attachments.put_attachment(name, object));
             }
         }

@@ -18,7 +18,7 @@ use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins;
 use crate::plugins::default_preemption::PreemptionCost;
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 use crate::profile::Profile;
 
 /// Number of cached classes.
@@ -31,7 +31,7 @@ const CLASSES_MIN: usize = 64;
 /// The cached state of one class.
 #[derive(Debug)]
 pub struct Class {
-    pub demands: Arc<Demands>,
+    pub demands: Arc<SchedulingConstraints>,
     /// Nodes that pass the static filters.
     pub admitted: FixedBitSet,
     /// For each node: the stamp at which it was scored, and its load-dependent score or `place::FULL`.
@@ -66,12 +66,12 @@ pub struct PreemptionCosts {
 
 impl PreemptionCosts {
     /// Clears the cache if the priority or the budgets have changed.
-    pub fn prepare(&mut self, made_for: (i64, u64), nodes: &Nodes) {
+    pub fn clear_if_stale(&mut self, made_for: (i64, u64), nodes: &Nodes) {
         if self.made_for != made_for {
             self.by_node.clear();
         }
         self.made_for = made_for;
-        self.by_node.resize(nodes.width(), (0, None));
+        self.by_node.resize(nodes.column_len(), (0, None));
     }
 
     pub fn get(&self, nodes: &Nodes, at: Ordinal) -> Option<PreemptionCost> {
@@ -85,7 +85,7 @@ impl PreemptionCosts {
 }
 
 /// Maximum entries in a `FailureCache`. Each set of inter-pod rules takes one entry.
-const VERDICTS_MAX: usize = 256;
+const CACHED_FAILURES_MAX: usize = 256;
 
 /// Messages for pods that fit nowhere, so that equal pods are not examined again.
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl FailureCache {
     }
 
     pub fn put(&mut self, moment: StateVersion, priority: i64, message: &str) {
-        if self.0.len() >= VERDICTS_MAX {
+        if self.0.len() >= CACHED_FAILURES_MAX {
             self.0.clear();
         }
         self.0.insert(moment.rules, (moment, priority, message.to_owned()));
@@ -109,15 +109,15 @@ impl FailureCache {
 /// The classes in use.
 #[derive(Debug, Default)]
 pub struct Classes {
-    by_demands: HashMap<Arc<Demands>, Class>,
+    by_demands: HashMap<Arc<SchedulingConstraints>, Class>,
     uses: u64,
 }
 
 impl Classes {
     /// Returns the class for these constraints, after applying recent node changes to it.
-    pub fn get(&mut self, profile: &Profile, nodes: &Nodes, demands: &Arc<Demands>) -> &mut Class {
+    pub fn get(&mut self, profile: &Profile, nodes: &Nodes, demands: &Arc<SchedulingConstraints>) -> &mut Class {
         self.uses += 1;
-        let most = (SCORES_MAX / nodes.width().max(1)).clamp(CLASSES_MIN, CLASSES_MAX);
+        let most = (SCORES_MAX / nodes.column_len().max(1)).clamp(CLASSES_MIN, CLASSES_MAX);
         if self.by_demands.len() >= most && !self.by_demands.contains_key(demands) {
             self.drop_oldest();
         }
@@ -132,7 +132,7 @@ impl Classes {
             preemption_failures: FailureCache::default(),
         });
         class.used = self.uses;
-        class.catch_up(profile, nodes);
+        class.sync_with_nodes(profile, nodes);
         class
     }
 
@@ -153,13 +153,13 @@ impl Classes {
 }
 
 impl Class {
-    fn catch_up(&mut self, profile: &Profile, nodes: &Nodes) {
+    fn sync_with_nodes(&mut self, profile: &Profile, nodes: &Nodes) {
         let now = nodes.version();
         if self.version == now {
             return;
         }
-        self.admitted.grow(nodes.width());
-        self.scores.resize(nodes.width(), (0, 0));
+        self.admitted.grow(nodes.column_len());
+        self.scores.resize(nodes.column_len(), (0, 0));
         match nodes.changed_since(self.version) {
             Some(changed) => {
                 for at in changed {
@@ -167,7 +167,7 @@ impl Class {
                 }
             }
             None => {
-                for at in 0..nodes.width() {
+                for at in 0..nodes.column_len() {
                     self.filter_node(profile, nodes, Ordinal(at as u32));
                 }
             }
@@ -177,6 +177,6 @@ impl Class {
 
     fn filter_node(&mut self, profile: &Profile, nodes: &Nodes, at: Ordinal) {
         let live = nodes.live.contains(at.index());
-        self.admitted.set(at.index(), live && plugins::static_filter(profile, nodes, at, &self.demands));
+        self.admitted.set(at.index(), live && plugins::passes_static_filters(profile, nodes, at, &self.demands));
     }
 }

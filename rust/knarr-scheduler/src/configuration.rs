@@ -13,7 +13,7 @@ use crate::scheduler::Options;
 
 /// Maximum plugin weight, chosen so that two weighted scores of 100 fit into 32 bits.
 const WEIGHT_MAX: i64 = 10_000_000;
-const PERCENT: &str = "not in valid range [0-100]";
+const PERCENT_RANGE_MESSAGE: &str = "not in valid range [0-100]";
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
 
@@ -30,7 +30,7 @@ impl<'v> Field<'v> {
         problems.push(Problem { field: self.path.clone(), message: message.into() });
     }
 
-    fn invalid(&self, problems: &mut Problems, why: &str) {
+    fn report_invalid(&self, problems: &mut Problems, why: &str) {
         let mut shown = Vec::new();
         knarr_value::json::write(self.value, &mut shown);
         self.report(problems, format!("Invalid value: {}: {why}", String::from_utf8_lossy(&shown)));
@@ -39,7 +39,7 @@ impl<'v> Field<'v> {
     /// Returns the `known` fields of an object, and reports all others as problems.
     fn fields(&self, known: &[&str], problems: &mut Problems) -> Vec<Field<'v>> {
         let Some(map) = self.value.as_map() else {
-            self.invalid(problems, "must be an object");
+            self.report_invalid(problems, "must be an object");
             return Vec::new();
         };
         let mut found = Vec::new();
@@ -57,45 +57,45 @@ impl<'v> Field<'v> {
 
     fn items(&self, problems: &mut Problems) -> Vec<Field<'v>> {
         let Some(items) = self.value.as_list() else {
-            self.invalid(problems, "must be a list");
+            self.report_invalid(problems, "must be a list");
             return Vec::new();
         };
         let one = |(index, value): (usize, &'v Value)| Field { path: format!("{}[{index}]", self.path), value };
         items.iter().enumerate().map(one).collect()
     }
 
-    fn is(&self, name: &str) -> bool {
+    fn has_name(&self, name: &str) -> bool {
         self.path.rsplit('.').next() == Some(name)
     }
 
-    fn text(&self, problems: &mut Problems) -> &'v str {
+    fn read_string(&self, problems: &mut Problems) -> &'v str {
         self.value.as_str().unwrap_or_else(|| {
-            self.invalid(problems, "must be a string");
+            self.report_invalid(problems, "must be a string");
             ""
         })
     }
 
-    fn flag(&self, problems: &mut Problems) -> bool {
+    fn read_bool(&self, problems: &mut Problems) -> bool {
         self.value.as_bool().unwrap_or_else(|| {
-            self.invalid(problems, "must be true or false");
+            self.report_invalid(problems, "must be true or false");
             false
         })
     }
 
     /// Reads an integer in a range. `why` is the message for a value outside it.
-    fn number(&self, from: i64, to: i64, why: &str, problems: &mut Problems) -> i64 {
+    fn read_integer(&self, from: i64, to: i64, why: &str, problems: &mut Problems) -> i64 {
         match self.value.as_i64() {
             Some(number) if (from..=to).contains(&number) => number,
             _ => {
-                self.invalid(problems, why);
+                self.report_invalid(problems, why);
                 from
             }
         }
     }
 
     /// Returns the index of this string in `supported`, or reports a problem.
-    fn one_of(&self, supported: &[&str], problems: &mut Problems) -> Option<usize> {
-        let text = self.text(problems);
+    fn read_choice(&self, supported: &[&str], problems: &mut Problems) -> Option<usize> {
+        let text = self.read_string(problems);
         let found = supported.iter().position(|each| *each == text);
         if found.is_none() {
             let all: Vec<String> = supported.iter().map(|each| format!("{each:?}")).collect();
@@ -110,32 +110,34 @@ pub fn parse(text: &[u8]) -> Result<Options, Vec<Problem>> {
     let problem = |message: String| vec![Problem { field: KIND.into(), message }];
     let documents = yaml::parse_all(text).map_err(|error| problem(error.to_string()))?;
     match &documents[..] {
-        [document] => read(&document.value),
+        [document] => read_options(&document.value),
         _ => Err(problem(format!("expected one document, found {}", documents.len()))),
     }
 }
 
 /// Validates a parsed configuration and converts it to scheduler options.
-fn read(object: &Value) -> Result<Options, Vec<Problem>> {
+fn read_options(object: &Value) -> Result<Options, Vec<Problem>> {
     let problems = &mut Problems::new();
     let mut profiles: Vec<Profile> = Vec::new();
     let mut percent = 0;
     let known = ["apiVersion", "kind", "parallelism", "percentageOfNodesToScore", "profiles"];
     for field in (Field { path: String::new(), value: object }).fields(&known, problems) {
         match field.path.as_str() {
-            "apiVersion" if field.text(problems) != API_VERSION => {
-                field.invalid(problems, &format!("must be {API_VERSION}"));
+            "apiVersion" if field.read_string(problems) != API_VERSION => {
+                field.report_invalid(problems, &format!("must be {API_VERSION}"));
             }
-            "kind" if field.text(problems) != KIND => field.invalid(problems, &format!("must be {KIND}")),
+            "kind" if field.read_string(problems) != KIND => field.report_invalid(problems, &format!("must be {KIND}")),
             // Validated but unused: all plugins run in one thread, and the value cannot change a decision.
             "parallelism" => {
-                field.number(1, i64::from(i32::MAX), "should be an integer value greater than zero", problems);
+                field.read_integer(1, i64::from(i32::MAX), "should be an integer value greater than zero", problems);
             }
-            "percentageOfNodesToScore" => percent = field.number(0, 100, PERCENT, problems) as usize,
+            "percentageOfNodesToScore" => {
+                percent = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems) as usize
+            }
             "profiles" => {
                 let items = field.items(problems);
                 for item in &items {
-                    let new = profile(item, items.len() == 1, problems);
+                    let new = read_profile(item, items.len() == 1, problems);
                     if profiles.iter().any(|profile| profile.name == new.name) {
                         let message = format!("Duplicate value: {:?}", new.name);
                         problems.push(Problem { field: format!("{}.schedulerName", item.path), message });
@@ -161,7 +163,7 @@ fn read(object: &Value) -> Result<Options, Vec<Problem>> {
 }
 
 /// Reads a profile. If it is `alone`, it needs no name.
-fn profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
+fn read_profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
     let mut profile = Profile::default();
     if !alone && field.value.get("schedulerName").is_none() {
         profile.name = Str::default();
@@ -169,18 +171,18 @@ fn profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
     }
     let known = ["schedulerName", "percentageOfNodesToScore", "plugins", "pluginConfig"];
     for field in field.fields(&known, problems) {
-        if field.is("schedulerName") {
-            profile.name = Str::from(field.text(problems));
+        if field.has_name("schedulerName") {
+            profile.name = Str::from(field.read_string(problems));
             if profile.name.is_empty() {
                 field.report(problems, "Required value");
             }
-        } else if field.is("percentageOfNodesToScore") {
-            profile.nodes_percent = Some(field.number(0, 100, PERCENT, problems) as usize);
-        } else if field.is("plugins") {
-            plugins(&field, &mut profile, problems);
+        } else if field.has_name("percentageOfNodesToScore") {
+            profile.nodes_percent = Some(field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems) as usize);
+        } else if field.has_name("plugins") {
+            read_plugins(&field, &mut profile, problems);
         } else {
             for item in field.items(problems) {
-                arguments::read(&item, &mut profile, problems);
+                arguments::read_plugin_config(&item, &mut profile, problems);
             }
         }
     }
@@ -196,7 +198,7 @@ enum ExtensionPoint {
 }
 
 /// Extension points in the order in which they apply: `multiPoint` first, because the others override it.
-const POINTS: [(&str, ExtensionPoint); 4] = [
+const EXTENSION_POINTS: [(&str, ExtensionPoint); 4] = [
     ("multiPoint", ExtensionPoint::All),
     ("filter", ExtensionPoint::Filter),
     ("postFilter", ExtensionPoint::Filter),
@@ -204,16 +206,17 @@ const POINTS: [(&str, ExtensionPoint); 4] = [
 ];
 
 /// Default plugins that cannot be disabled here.
-const FIXED: [&str; 3] = ["PrioritySort", "SchedulingGates", "DefaultBinder"];
+const MANDATORY_PLUGINS: [&str; 3] = ["PrioritySort", "SchedulingGates", "DefaultBinder"];
 
-fn plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
-    let fields = field.fields(&POINTS.map(|(name, _)| name), problems);
-    for (name, point) in POINTS {
-        let Some(field) = fields.iter().find(|field| field.is(name)) else { continue };
+fn read_plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
+    let fields = field.fields(&EXTENSION_POINTS.map(|(name, _)| name), problems);
+    for (name, point) in EXTENSION_POINTS {
+        let Some(field) = fields.iter().find(|field| field.has_name(name)) else { continue };
         let lists = field.fields(&["enabled", "disabled"], problems);
         // Apply `disabled` first, so that a plugin can be re-enabled with another weight.
         for (list, enabled) in [("disabled", false), ("enabled", true)] {
-            let items = lists.iter().find(|field| field.is(list)).map_or_else(Vec::new, |list| list.items(problems));
+            let items =
+                lists.iter().find(|field| field.has_name(list)).map_or_else(Vec::new, |list| list.items(problems));
             for item in items {
                 set_plugin(&item, point, enabled, profile, problems);
             }
@@ -224,10 +227,10 @@ fn plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
 fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &mut Profile, problems: &mut Problems) {
     let (mut name, mut weight) = ("", None);
     for field in item.fields(&["name", "weight"], problems) {
-        if field.is("name") {
-            name = field.text(problems);
+        if field.has_name("name") {
+            name = field.read_string(problems);
         } else {
-            let number = field.number(0, WEIGHT_MAX, "total score of Score plugins could overflow", problems);
+            let number = field.read_integer(0, WEIGHT_MAX, "total score of Score plugins could overflow", problems);
             weight = Some(number).filter(|weight| *weight > 0);
         }
     }
@@ -237,16 +240,16 @@ fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &
         .map(|(plugin, ..)| *plugin)
         .collect();
     // As in kube-scheduler, a plugin that does not exist may be disabled.
-    if FIXED.contains(&name) && !enabled {
+    if MANDATORY_PLUGINS.contains(&name) && !enabled {
         item.report(problems, format!("knarr cannot disable the plugin {name:?}"));
-    } else if chosen.is_empty() && enabled && !(FIXED.contains(&name) && point == ExtensionPoint::All) {
-        item.report(problems, format!("{} {name:?} does not exist", interface(item)));
+    } else if chosen.is_empty() && enabled && !(MANDATORY_PLUGINS.contains(&name) && point == ExtensionPoint::All) {
+        item.report(problems, format!("{} {name:?} does not exist", plugin_interface_name(item)));
     }
     for plugin in chosen {
         let (_, _, default) = PLUGINS[plugin as usize];
         let scores = default > 0;
         if enabled && point == ExtensionPoint::Score && !scores {
-            item.report(problems, format!("plugin {name:?} does not extend {} plugin", interface(item)));
+            item.report(problems, format!("plugin {name:?} does not extend {} plugin", plugin_interface_name(item)));
         }
         if point != ExtensionPoint::Score {
             profile.enable(plugin, enabled);
@@ -259,7 +262,7 @@ fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &
 
 /// What kube-scheduler calls the plugins of an extension point. Those of `multiPoint` are first looked for among the
 /// PreFilterPlugins.
-fn interface(item: &Field<'_>) -> &'static str {
+fn plugin_interface_name(item: &Field<'_>) -> &'static str {
     let of = |point: &str| item.path.contains(&format!(".plugins.{point}."));
     match () {
         () if of("score") => "ScorePlugin",

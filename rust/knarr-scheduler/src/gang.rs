@@ -17,7 +17,7 @@ use crate::queue::Key;
 const SECOND: u64 = 1_000_000_000;
 /// Minimum delay between the releases of two gangs. By default, pods terminate within 30 s and waiting pods are retried
 /// within another 10 s, so the second gang can complete on the nodes of the first.
-const PAUSE: u64 = 60 * SECOND;
+const RELEASE_INTERVAL_NS: u64 = 60 * SECOND;
 
 /// Namespace and group.
 pub type GangKey = (Str, Str);
@@ -42,7 +42,7 @@ struct ControllerCounts {
 
 impl Members {
     /// Updates the counts for a pod that joins or leaves the gang.
-    fn count(&mut self, key: &Key, pod: &Pod, gang: &Gang, joins: bool) {
+    fn count_pod(&mut self, key: &Key, pod: &Pod, gang: &Gang, joins: bool) {
         let add = |count: &mut usize| *count = if joins { *count + 1 } else { *count - 1 };
         let run = self.runs.entry(gang.controller.clone()).or_default();
         if pod.succeeded {
@@ -63,7 +63,7 @@ impl Members {
         }
     }
 
-    fn succeeded(&self) -> usize {
+    fn succeeded_count(&self) -> usize {
         let counts = |(controller, run): &(&Str, &ControllerCounts)| !controller.is_empty() && run.members > 0;
         self.runs.iter().filter(counts).map(|(_, run)| run.succeeded).sum()
     }
@@ -86,16 +86,16 @@ fn gang_of(pod: &Pod) -> Option<(GangKey, &Gang)> {
 
 impl Gangs {
     /// Updates membership after a pod change. `before` is None for a new pod, `after` for a deleted pod.
-    pub fn change(&mut self, key: &Key, before: Option<&Pod>, after: Option<&Pod>) {
+    pub fn update_pod(&mut self, key: &Key, before: Option<&Pod>, after: Option<&Pod>) {
         let (left, joined) = (before.and_then(gang_of), after.and_then(gang_of));
         if let (Some((name, gang)), Some(pod)) = (&left, before)
             && let Some(members) = self.by_name.get_mut(name)
         {
-            members.count(key, pod, gang, false);
+            members.count_pod(key, pod, gang, false);
         }
         if let (Some((name, gang)), Some(pod)) = (&joined, after) {
-            self.by_name.entry(name.clone()).or_default().count(key, pod, gang, true);
-            if gang.min.is_none_or(|min| self.bound(name) >= min) {
+            self.by_name.entry(name.clone()).or_default().count_pod(key, pod, gang, true);
+            if gang.min.is_none_or(|min| self.bound_count(name) >= min) {
                 self.cancel_timeout(name);
             }
         }
@@ -116,13 +116,13 @@ impl Gangs {
     }
 
     /// How many pods are bound to a node or have succeeded there.
-    pub fn bound(&self, name: &GangKey) -> usize {
-        self.by_name.get(name).map_or(0, |members| members.bound + members.succeeded())
+    pub fn bound_count(&self, name: &GangKey) -> usize {
+        self.by_name.get(name).map_or(0, |members| members.bound + members.succeeded_count())
     }
 
     /// The number of succeeded pods that count towards the gang's minimum.
-    pub fn succeeded(&self, name: &GangKey) -> usize {
-        self.by_name.get(name).map_or(0, Members::succeeded)
+    pub fn succeeded_count(&self, name: &GangKey) -> usize {
+        self.by_name.get(name).map_or(0, Members::succeeded_count)
     }
 
     /// Starts the timeout of an incomplete gang that holds nodes. `anew` restarts a running one.
@@ -152,7 +152,7 @@ impl Gangs {
 
     /// Gives the other gangs more time after one has released its nodes.
     pub fn extend_deadlines(&mut self, now: Instant) {
-        let later = Instant(now.0.saturating_add(PAUSE));
+        let later = Instant(now.0.saturating_add(RELEASE_INTERVAL_NS));
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {
             self.deadlines.remove(&(until, name.clone()));
             if let Some(members) = self.by_name.get_mut(&name) {

@@ -30,7 +30,7 @@ impl Images {
     }
 
     /// Replaces a node's images with those in its status, indexed under every name. None clears them.
-    pub fn put(&mut self, node: usize, images: Option<&Value>) {
+    pub fn set_node_images(&mut self, node: usize, images: Option<&Value>) {
         if self.on.len() <= node {
             self.on.resize_with(node + 1, Vec::new);
         }
@@ -38,7 +38,7 @@ impl Images {
         for image in images.and_then(Value::as_list).unwrap_or_default() {
             let bytes = image.get("sizeBytes").and_then(Value::as_i64).unwrap_or(0);
             let names = image.get("names").and_then(Value::as_list).unwrap_or_default();
-            now.extend(names.iter().filter_map(Value::as_str).map(|name| self.id(name, bytes)));
+            now.extend(names.iter().filter_map(Value::as_str).map(|name| self.intern(name, bytes)));
         }
         now.sort_unstable();
         now.dedup();
@@ -63,7 +63,7 @@ impl Images {
     }
 
     /// Returns an image's id, adding it if new. As in kube-scheduler, the first node to report it sets its size.
-    fn id(&mut self, name: &str, bytes: i64) -> u32 {
+    fn intern(&mut self, name: &str, bytes: i64) -> u32 {
         if let Some(id) = self.by_name.get(name) {
             return *id;
         }

@@ -53,7 +53,8 @@ pub use pod::Pod;
 pub use pod::gang::{GROUP, Gang, MIN_AVAILABLE, TIMEOUT};
 pub use problem::Problem;
 pub use scheduler::{
-    Assignment, Choice, Explanation, Failure, NodeResult, Options, Outcome, Release, Scheduler, Unschedulable,
+    Assignment, Explanation, Failure, GangRelease, NodeResult, Options, Outcome, PendingAssignment, Scheduler,
+    Unschedulable,
 };
 pub use snapshot::{Decisions, DuplicatePod, Snapshot};
 

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
-use knarr_pod::resources::amount;
+use knarr_pod::resources::quantity_to_i64;
 use knarr_pod::{Resources, Taint, Term, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
@@ -21,7 +21,7 @@ use crate::HashMap;
 use crate::images::Images;
 use crate::multiset::{self, Multiset};
 pub use crate::ordinal::Ordinal;
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 use crate::pod::disks::Disk;
 use crate::queue::Key;
 
@@ -92,7 +92,7 @@ impl Nodes {
     }
 
     /// Ordinals in use or free: the length of every column.
-    pub fn width(&self) -> usize {
+    pub fn column_len(&self) -> usize {
         self.name.len()
     }
 
@@ -114,14 +114,14 @@ impl Nodes {
         let i = at.index();
         let allocatable = object.path(&["status", "allocatable"]);
         let total = Resources::from_list(allocatable);
-        let pods = allocatable.and_then(|list| list.get("pods")).map_or(0, |value| amount(value, false));
+        let pods = allocatable.and_then(|list| list.get("pods")).map_or(0, |value| quantity_to_i64(value, false));
         let load = (total.milli_cpu, total.memory, total.storage, pods);
         let had = (self.milli_cpu[i], self.memory[i], self.storage[i], self.pods_max[i]);
         let loads_changed = load != had || self.scalar[i] != total.scalar;
         (self.milli_cpu[i], self.memory[i], self.storage[i], self.pods_max[i]) = load;
         self.scalar[i] = total.scalar;
-        self.touch(i);
-        self.images.put(i, object.path(&["status", "images"]));
+        self.bump_generation(i);
+        self.images.set_node_images(i, object.path(&["status", "images"]));
 
         let labels = labels_of(object.path(&["metadata", "labels"]));
         let taints = taints_of(object.path(&["spec", "taints"]));
@@ -151,17 +151,17 @@ impl Nodes {
         self.taints[i].clear();
         (self.milli_cpu[i], self.memory[i], self.storage[i], self.pods_max[i]) = (0, 0, 0, 0);
         self.scalar[i].clear();
-        self.images.put(i, None);
+        self.images.set_node_images(i, None);
         self.holes.push(at);
         self.record_change(at);
     }
 
     /// Add (`sign` 1) or subtract (-1) a pod's resources. Sums wrap, like kube-scheduler's: pods that name their node
     /// may request any amount, and exactly the same amount must be subtracted later.
-    pub fn add_load(&mut self, at: Ordinal, demands: &Demands, sign: i64) {
+    pub fn add_load(&mut self, at: Ordinal, demands: &SchedulingConstraints, sign: i64) {
         let i = at.index();
         let requests = &demands.requests;
-        self.touch(i);
+        self.bump_generation(i);
         for (column, amount) in [
             (&mut self.used_milli_cpu, requests.milli_cpu),
             (&mut self.used_memory, requests.memory),
@@ -186,7 +186,7 @@ impl Nodes {
         demands.disks.iter().for_each(|disk| multiset::add(&mut self.disks[i], disk, sign));
     }
 
-    fn touch(&mut self, i: usize) {
+    fn bump_generation(&mut self, i: usize) {
         self.stamp[i] = self.stamp[i].wrapping_add(1).max(1);
     }
 
@@ -202,7 +202,7 @@ impl Nodes {
     }
 
     /// A scalar resource: (allocatable, requested).
-    pub fn scalar_of(&self, at: Ordinal, name: &str) -> (i64, i64) {
+    pub fn scalar_resource(&self, at: Ordinal, name: &str) -> (i64, i64) {
         let find = |row: &[(Str, i64)]| row.iter().find(|(n, _)| n == name).map_or(0, |(_, amount)| *amount);
         (find(&self.scalar[at.index()]), self.used_scalar[at.index()].get(name).copied().unwrap_or(0))
     }

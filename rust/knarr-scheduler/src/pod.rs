@@ -30,7 +30,7 @@ pub const PREEMPTED: &str = "PreemptionByScheduler";
 
 /// Everything that determines where a pod may run. Pods with equal constraints are in the same class.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct Demands {
+pub struct SchedulingConstraints {
     pub requests: Resources,
     /// For scoring: (cpu, memory), with defaults for containers without requests.
     pub nonzero: (i64, i64),
@@ -105,7 +105,7 @@ pub struct Pod {
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of the pod's volumes, without duplicates.
     pub claims: Vec<PodClaim>,
-    pub demands: Arc<Demands>,
+    pub demands: Arc<SchedulingConstraints>,
     pub ties: Arc<InterPodSpec>,
     /// The images of all its containers, with a tag.
     pub images: Arc<Vec<Str>>,
@@ -128,8 +128,8 @@ impl Pod {
         let phase = object.str_at(&["status", "phase"]);
         let deleting = object.path(&["metadata", "deletionTimestamp"]).is_some();
         let labels = labels_of(object.path(&["metadata", "labels"]));
-        let ties = ties(object, spec, &labels);
-        let demands = demands(spec);
+        let ties = parse_inter_pod_spec(object, spec, &labels);
+        let demands = parse_constraints(spec);
         let lengths = [
             ("pod affinity terms", ties.terms.len()),
             ("topology spread constraints", ties.spread.len()),
@@ -149,15 +149,15 @@ impl Pod {
             preempts: object.str_at(&["spec", "preemptionPolicy"]) != "Never",
             nominated: text(&["status", "nominatedNodeName"]),
             started: Timestamp::parse(object.str_at(&["status", "startTime"])).map_or(i64::MAX, |time| time.seconds),
-            gated: !list(spec, "schedulingGates").is_empty(),
+            gated: !list_field(spec, "schedulingGates").is_empty(),
             labels: Arc::new(labels),
-            claims: claims(object.str_at(&["metadata", "name"]), spec),
+            claims: parse_claims(object.str_at(&["metadata", "name"]), spec),
             demands: Arc::new(demands),
             overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
             ties: Arc::new(ties),
-            images: Arc::new(images(spec)),
+            images: Arc::new(container_images(spec)),
             gang: Gang::of(object),
-            of_daemon_set: controller(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
+            of_daemon_set: controller_reference(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
             opinions: None,
             family: 0,
         }
@@ -165,29 +165,29 @@ impl Pod {
 
     /// Returns a copy with a numbered name and other total requests.
     #[must_use]
-    pub fn numbered(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
+    pub fn numbered_copy(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
         let requests = Resources { milli_cpu, memory, ..self.demands.requests.clone() };
-        let demands = Demands { requests, nonzero: (milli_cpu, memory), ..(*self.demands).clone() };
+        let demands = SchedulingConstraints { requests, nonzero: (milli_cpu, memory), ..(*self.demands).clone() };
         let name = Str::from(format!("{}-{number}", self.name));
         Pod { uid: name.clone(), name, demands: Arc::new(demands), ..self.clone() }
     }
 }
 
-pub(crate) fn controller(object: &Value) -> Option<&Value> {
+pub(crate) fn controller_reference(object: &Value) -> Option<&Value> {
     let owners = object.path(&["metadata", "ownerReferences"]).and_then(Value::as_list).unwrap_or_default();
     owners.iter().find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true))
 }
 
-fn ties(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> InterPodSpec {
+fn parse_inter_pod_spec(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> InterPodSpec {
     let spreads = |owner: &&Value| {
         let kind = (owner.str_at(&["apiVersion"]), owner.str_at(&["kind"]));
         matches!(kind, ("v1", "ReplicationController") | ("apps/v1", "ReplicaSet" | "StatefulSet"))
     };
-    let owner = controller(object).filter(spreads);
+    let owner = controller_reference(object).filter(spreads);
     InterPodSpec {
-        terms: affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
-        spread: spread::constraints(spec, labels),
-        among: NodeFilter { selected: spread::selected(spec), ..NodeFilter::default() },
+        terms: affinity::parse_terms(spec, object.str_at(&["metadata", "namespace"])),
+        spread: spread::parse_constraints(spec, labels),
+        among: NodeFilter { selected: spread::node_selection(spec), ..NodeFilter::default() },
         owner: owner.map(|owner| (Str::from(owner.str_at(&["kind"])), Str::from(owner.str_at(&["name"])))),
     }
 }
@@ -201,7 +201,7 @@ fn is_preempted(object: &Value) -> bool {
 }
 
 /// Returns the pod's distinct claims. The claim of an ephemeral volume is named `<pod>-<volume>`.
-fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
+fn parse_claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
     let claim = |volume: &Value| match volume.str_at(&["persistentVolumeClaim", "claimName"]) {
         "" => volume
             .get("ephemeral")
@@ -209,19 +209,19 @@ fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
         name => Some(PodClaim { name: Str::from(name), ephemeral: false }),
     };
     let mut names = HashSet::default();
-    list(spec, "volumes").iter().filter_map(claim).filter(|claim| names.insert(claim.name.clone())).collect()
+    list_field(spec, "volumes").iter().filter_map(claim).filter(|claim| names.insert(claim.name.clone())).collect()
 }
 
-fn demands(spec: &Value) -> Demands {
+fn parse_constraints(spec: &Value) -> SchedulingConstraints {
     let nonzero = pod_requests(spec, (DEFAULT_MILLI_CPU, DEFAULT_MEMORY));
     let preferred = spec
         .path(&["affinity", "nodeAffinity"])
-        .map(|a| list(a, "preferredDuringSchedulingIgnoredDuringExecution"))
+        .map(|a| list_field(a, "preferredDuringSchedulingIgnoredDuringExecution"))
         .unwrap_or_default()
         .iter()
         .filter_map(|each| Some((each.get("weight")?.as_i64()?, Term::from_value(each.get("preference")?))))
         .collect();
-    Demands {
+    SchedulingConstraints {
         requests: pod_requests(spec, (0, 0)),
         nonzero: (nonzero.milli_cpu, nonzero.memory),
         // The node name is left out, so that pods on different nodes share a class.
@@ -231,21 +231,21 @@ fn demands(spec: &Value) -> Demands {
         volumes: Vec::new(),
         disks: disks(spec),
         zones: Vec::new(),
-        devices: !list(spec, "resourceClaims").is_empty(),
+        devices: !list_field(spec, "resourceClaims").is_empty(),
     }
 }
 
-pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
+pub(crate) fn list_field<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
 /// The images of all containers, with a tag.
-fn images(spec: &Value) -> Vec<Str> {
-    let containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
-    containers.map(|container| tagged(container.str_at(&["image"]))).collect()
+fn container_images(spec: &Value) -> Vec<Str> {
+    let containers = list_field(spec, "initContainers").iter().chain(list_field(spec, "containers"));
+    containers.map(|container| with_default_tag(container.str_at(&["image"]))).collect()
 }
 
-fn tagged(image: &str) -> Str {
+fn with_default_tag(image: &str) -> Str {
     // A colon before the last slash belongs to the port of a registry.
     let has_tag = image.rfind(':') > image.rfind('/');
     if has_tag { Str::from(image) } else { Str::from(format!("{image}:latest")) }

@@ -4,7 +4,7 @@ use std::fmt::{Display, Formatter};
 
 use knarr_value::{Value, quantity};
 
-use crate::pod::list;
+use crate::pod::list_field;
 
 /// A field that cannot be used, and why, in Kubernetes' words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,11 +23,11 @@ impl Display for Problem {
 pub fn validate_pod(pod: &Value) -> Option<Problem> {
     let spec = pod.get("spec")?;
     let containers = ["initContainers", "containers"].into_iter().find_map(|field| {
-        let mut all = list(spec, field).iter().enumerate();
+        let mut all = list_field(spec, field).iter().enumerate();
         all.find_map(|(index, container)| validate_requests(container, &format_args!("spec.{field}[{index}]")))
     });
     containers.or_else(|| validate_requests(spec, &"spec")).or_else(|| {
-        let mut all = list(spec, "topologySpreadConstraints").iter().enumerate();
+        let mut all = list_field(spec, "topologySpreadConstraints").iter().enumerate();
         all.find_map(|(index, constraint)| {
             let skew = constraint.get("maxSkew").and_then(Value::as_i64).unwrap_or(0);
             let message = format!("Invalid value: {skew}: must be greater than zero");

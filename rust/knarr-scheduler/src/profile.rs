@@ -64,10 +64,10 @@ pub struct Profile {
     /// The weights of the scores; 0: not scored.
     weights: [i64; COUNT],
     /// The arguments of InterPodAffinity and PodTopologySpread.
-    pub settings: Settings,
+    pub settings: InterPodSettings,
     /// The percentage of nodes that are examined; 0 or None: fewer in larger clusters (`percentageOfNodesToScore`).
     pub nodes_percent: Option<usize>,
-    pub fit: Fit,
+    pub fit: ScoringStrategy,
     /// Preemption compares at least this many nodes (`minCandidateNodesAbsolute`), or this percentage of all
     /// (`minCandidateNodesPercentage`).
     pub candidates_min: usize,
@@ -78,7 +78,7 @@ pub struct Profile {
 
 /// The arguments of InterPodAffinity and PodTopologySpread.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct InterPodSettings {
     /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
     pub hard_affinity_weight: i64,
     /// Pods without preferences ignore those of others (`ignorePreferredTermsOfExistingPods`).
@@ -88,9 +88,9 @@ pub struct Settings {
     pub system_defaults: bool,
 }
 
-impl Default for Settings {
+impl Default for InterPodSettings {
     fn default() -> Self {
-        Settings {
+        InterPodSettings {
             hard_affinity_weight: 1,
             ignore_preferences_of_others: false,
             default_constraints: spread::system_defaults(),
@@ -101,7 +101,7 @@ impl Default for Settings {
 
 /// How NodeResourcesFit scores.
 #[derive(Clone, Debug)]
-pub struct Fit {
+pub struct ScoringStrategy {
     /// MostAllocated: prefers nodes with less free.
     pub most: bool,
     /// The weights of the resources.
@@ -109,9 +109,9 @@ pub struct Fit {
     pub memory: i64,
 }
 
-impl Default for Fit {
+impl Default for ScoringStrategy {
     fn default() -> Self {
-        Fit { most: false, cpu: 1, memory: 1 }
+        ScoringStrategy { most: false, cpu: 1, memory: 1 }
     }
 }
 
@@ -122,9 +122,9 @@ impl Default for Profile {
             name: Str::from("default-scheduler"),
             enabled: [true; COUNT],
             weights,
-            settings: Settings::default(),
+            settings: InterPodSettings::default(),
             nodes_percent: None,
-            fit: Fit::default(),
+            fit: ScoringStrategy::default(),
             candidates_min: 100,
             candidates_percent: 10,
             bind_timeout_seconds: 600,
@@ -133,7 +133,7 @@ impl Default for Profile {
 }
 
 impl Profile {
-    pub fn has(&self, plugin: Plugin) -> bool {
+    pub fn is_enabled(&self, plugin: Plugin) -> bool {
         self.enabled[plugin as usize]
     }
 

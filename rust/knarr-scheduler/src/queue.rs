@@ -81,7 +81,7 @@ impl Queue {
     }
 
     /// Pods ready to be tried.
-    pub fn ready(&self) -> usize {
+    pub fn ready_count(&self) -> usize {
         self.active.len()
     }
 
@@ -118,7 +118,7 @@ impl Queue {
 
     /// Takes the next pod to try. It stays parked until the caller assigns and removes it.
     pub fn next(&mut self, now: Instant) -> Option<Key> {
-        self.wake(now);
+        self.activate_due(now);
         let (_, key) = self.active.pop_first()?;
         // Reset the tickets once they outnumber the active pods: there is no backlog to share out.
         if self.tickets.len() > self.active.len() {
@@ -133,7 +133,7 @@ impl Queue {
     }
 
     /// Parks a pod that was tried along with its gang, and counts the attempt as `next` does.
-    pub fn hold(&mut self, key: &Key, now: Instant) {
+    pub fn park_gang_member(&mut self, key: &Key, now: Instant) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         match std::mem::replace(&mut waiting.state, State::Parked { since: now }) {
             State::Active(position) => drop(self.active.remove(&position)),
@@ -145,14 +145,14 @@ impl Queue {
     }
 
     /// Records when a parked pod failed to fit. Its back-off counts from then.
-    pub fn park(&mut self, key: &Key, now: Instant) {
+    pub fn record_failure(&mut self, key: &Key, now: Instant) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.failed_at = now;
         }
     }
 
     /// Requeues a pod whose binding failed, with a back-off.
-    pub fn put_back(&mut self, key: &Key, uid: &Str, priority: i64, now: Instant) {
+    pub fn requeue(&mut self, key: &Key, uid: &Str, priority: i64, now: Instant) {
         self.remove(key);
         self.sequence += 1;
         let state = State::Parked { since: now };
@@ -160,26 +160,26 @@ impl Queue {
         let waiting =
             QueuedPod { uid: uid.clone(), priority, sequence: self.sequence, attempts: 1, failed_at: now, state };
         self.waiting.insert(key.clone(), waiting);
-        self.release(key);
+        self.move_to_backoff(key);
     }
 
     /// Moves all parked pods to the back-off queue, after a change that may make them schedulable.
     pub fn release_parked(&mut self) {
         for key in std::mem::take(&mut self.parked).into_values() {
-            self.release(&key);
+            self.move_to_backoff(&key);
         }
     }
 
     /// Moves the parked pods that `concerns` selects to the back-off queue.
     pub fn release_where(&mut self, concerns: impl Fn(&Key) -> bool) {
         let keys: Vec<Key> = self.parked.values().filter(|key| concerns(key)).cloned().collect();
-        keys.iter().for_each(|key| self.release(key));
+        keys.iter().for_each(|key| self.move_to_backoff(key));
     }
 
     /// Moves one pod to the back-off queue, if it is parked.
     pub fn release_one(&mut self, key: &Key) {
         if self.waiting.get(key).is_some_and(|waiting| matches!(waiting.state, State::Parked { .. })) {
-            self.release(key);
+            self.move_to_backoff(key);
         }
     }
 
@@ -190,12 +190,12 @@ impl Queue {
         [backing_off, parked].into_iter().flatten().min()
     }
 
-    fn wake(&mut self, now: Instant) {
+    fn activate_due(&mut self, now: Instant) {
         while let Some(due) =
             self.parked.first_entry().filter(|first| first.key().0.0.saturating_add(PARKED_MAX) <= now.0)
         {
             let key = due.remove();
-            self.release(&key);
+            self.move_to_backoff(&key);
         }
         while let Some(due) = self.backing_off.first_entry().filter(|first| first.key().0 <= now) {
             let key = due.remove();
@@ -206,7 +206,7 @@ impl Queue {
     }
 
     /// Moves a parked pod to the back-off queue.
-    fn release(&mut self, key: &Key) {
+    fn move_to_backoff(&mut self, key: &Key) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         if let State::Parked { since } = waiting.state {
             self.parked.remove(&(since, waiting.sequence));
@@ -269,11 +269,11 @@ mod tests {
         let pod = key("a");
         queue.put(&pod, &Str::from("u"), 0, false);
         assert_eq!(queue.next(Instant(0)), Some(pod.clone()));
-        queue.park(&pod, Instant(0));
+        queue.record_failure(&pod, Instant(0));
         assert_eq!(queue.next(Instant(200 * SECOND)), None, "nothing changed");
         queue.release_parked();
         assert_eq!(queue.next(Instant(200 * SECOND)), Some(pod.clone()));
-        queue.park(&pod, Instant(200 * SECOND));
+        queue.record_failure(&pod, Instant(200 * SECOND));
         queue.release_parked();
         assert_eq!(queue.wakes_at(), Some(Instant(202 * SECOND)), "the second back-off is two seconds");
         assert_eq!(queue.next(Instant(201 * SECOND)), None);
@@ -286,7 +286,7 @@ mod tests {
         let pod = key("a");
         queue.put(&pod, &Str::from("u"), 0, false);
         queue.next(Instant(0));
-        queue.park(&pod, Instant(0));
+        queue.record_failure(&pod, Instant(0));
         assert_eq!(queue.wakes_at(), Some(Instant(PARKED_MAX)));
         assert_eq!(queue.next(Instant(PARKED_MAX)), Some(pod));
     }
@@ -297,7 +297,7 @@ mod tests {
         let pod = key("a");
         queue.put(&pod, &Str::from("u1"), 0, false);
         queue.next(Instant(0));
-        queue.park(&pod, Instant(0));
+        queue.record_failure(&pod, Instant(0));
         queue.put(&pod, &Str::from("u2"), 0, false);
         assert_eq!(queue.next(Instant(0)), Some(pod.clone()));
         queue.remove(&pod);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use knarr_value::{LabelSelector, Str};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::affinity::{AffinityTerm, PodSelector, Role};
+use crate::pod::affinity::{AffinityTerm, PodSelector, TermKind};
 use crate::pod::spread::NodeFilter;
 use crate::pod::{FamilyId, InterPodSpec, Pod};
 use crate::profile::Profile;
@@ -37,7 +37,7 @@ const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Pods {
+pub enum CountedPods {
     /// The pods that match all of these selectors.
     Selected(Arc<[PodSelector]>),
     /// The pods of a namespace that match the selector, except terminating pods.
@@ -48,8 +48,8 @@ pub enum Pods {
 
 /// What a tally counts, and where.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Definition {
-    pub pods: Pods,
+pub struct TallyDefinition {
+    pub pods: CountedPods,
     pub topology: Str,
     /// Each node with the topology's label is a domain.
     pub by_node: bool,
@@ -57,14 +57,14 @@ pub struct Definition {
     pub skew: Option<Skew>,
 }
 
-impl Definition {
+impl TallyDefinition {
     /// Defines a tally of the pods that have this term, grouped by its topology key.
-    pub fn having(term: AffinityTerm) -> Self {
-        Definition::by(term.topology.clone(), Pods::Having(term))
+    pub fn for_term(term: AffinityTerm) -> Self {
+        TallyDefinition::by_topology(term.topology.clone(), CountedPods::Having(term))
     }
 
-    pub fn by(topology: Str, pods: Pods) -> Self {
-        Definition { pods, topology, by_node: false, among: NodeFilter::default(), skew: None }
+    pub fn by_topology(topology: Str, pods: CountedPods) -> Self {
+        TallyDefinition { pods, topology, by_node: false, among: NodeFilter::default(), skew: None }
     }
 }
 
@@ -103,17 +103,17 @@ impl Rules {
     }
 }
 
-impl Pods {
+impl CountedPods {
     /// Whether a family's pods are counted. `of` holds the labels of its namespace.
-    fn contain(&self, family: &Identity, of: &[(Str, Str)]) -> bool {
+    fn includes_family(&self, family: &FamilyKey, of: &[(Str, Str)]) -> bool {
         let labels = &*family.labels;
         match self {
-            Pods::Selected(all) => all.iter().all(|who| who.selects(&family.namespace, of, labels)),
+            CountedPods::Selected(all) => all.iter().all(|who| who.selects(&family.namespace, of, labels)),
             // kube-scheduler counts no pods for a selector that matches all.
-            Pods::Living(namespace, selector) => {
+            CountedPods::Living(namespace, selector) => {
                 *namespace == family.namespace && !selector.is_everything() && selector.matches(labels)
             }
-            Pods::Having(term) => family.ties.terms.contains(term),
+            CountedPods::Having(term) => family.ties.terms.contains(term),
         }
     }
 }
@@ -133,7 +133,7 @@ type CacheKey = (RulesVersion, Arc<Profile>);
 
 #[derive(Clone, Debug)]
 struct Family {
-    pod: Arc<Identity>,
+    pod: Arc<FamilyKey>,
     /// Pod counts for each node: `[not terminating, terminating]`.
     places: HashMap<u32, [u32; 2]>,
     feeds: Vec<TallyId>,
@@ -154,7 +154,7 @@ struct RulesVersion {
 
 /// The fields that the pods of a family have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Identity {
+pub struct FamilyKey {
     pub namespace: Str,
     pub labels: Arc<Labels>,
     pub ties: Arc<InterPodSpec>,
@@ -178,7 +178,7 @@ struct NamespaceState {
 #[derive(Clone, Debug)]
 struct TallyEntry {
     tally: Tally,
-    definition: Arc<Definition>,
+    definition: Arc<TallyDefinition>,
     families: HashSet<FamilyId>,
 }
 
@@ -187,12 +187,12 @@ struct TallyEntry {
 pub struct Relations {
     families: Vec<Family>,
     free: Vec<FamilyId>,
-    by_identity: HashMap<Arc<Identity>, FamilyId>,
+    by_identity: HashMap<Arc<FamilyKey>, FamilyId>,
     spaces: HashMap<Str, NamespaceState>,
     /// The tallies and terms that span several namespaces.
     anywhere: NamespaceState,
     tallies: Vec<TallyEntry>,
-    by_definition: HashMap<Arc<Definition>, TallyId>,
+    by_definition: HashMap<Arc<TallyDefinition>, TallyId>,
     columns: Vec<Column>,
     /// Counts changes after which rules must be made again.
     version: u64,
@@ -208,9 +208,9 @@ pub struct Relations {
 
 impl Relations {
     /// Adds a pod to its family, and returns the family.
-    pub fn join(&mut self, pod: &Pod) -> FamilyId {
+    pub fn join_family(&mut self, pod: &Pod) -> FamilyId {
         let (namespace, labels, ties) = (pod.namespace.clone(), pod.labels.clone(), pod.ties.clone());
-        let identity = Identity { namespace, labels, ties };
+        let identity = FamilyKey { namespace, labels, ties };
         if let Some(id) = self.by_identity.get(&identity) {
             self.families[*id].members += 1;
             return *id;
@@ -225,7 +225,7 @@ impl Relations {
             self.families[id] = family;
         }
         for term in &pod.ties.terms {
-            let carried = &mut self.space(term.who.only_namespace()).carried;
+            let carried = &mut self.namespace_state(term.who.only_namespace()).carried;
             let families = carried.entry(term.clone()).or_default();
             *families += 1;
             if *families == 1 {
@@ -235,15 +235,15 @@ impl Relations {
         let space = self.spaces.entry(pod.namespace.clone()).or_default();
         space.families.insert(id);
         let concerned: Vec<TallyId> = space.tallies.iter().chain(&self.anywhere.tallies).copied().collect();
-        let having = pod.ties.terms.iter().map(|term| Definition::having(term.clone()));
+        let having = pod.ties.terms.iter().map(|term| TallyDefinition::for_term(term.clone()));
         let own: Vec<TallyId> = having.filter_map(|having| self.by_definition.get(&having).copied()).collect();
-        concerned.into_iter().chain(own).for_each(|tally| self.link(id, tally));
+        concerned.into_iter().chain(own).for_each(|tally| self.link_if_matching(id, tally));
         self.by_identity.insert(pod, id);
         id
     }
 
     /// Removes a pod from its family, and drops the family if it is empty.
-    pub fn leave(&mut self, id: FamilyId) {
+    pub fn leave_family(&mut self, id: FamilyId) {
         self.families[id].members -= 1;
         if self.families[id].members > 0 {
             return;
@@ -255,7 +255,7 @@ impl Relations {
             self.tallies[tally].families.remove(&id);
         }
         for term in &pod.ties.terms {
-            let carried = &mut self.space(term.who.only_namespace()).carried;
+            let carried = &mut self.namespace_state(term.who.only_namespace()).carried;
             if let Some(families) = carried.get_mut(term) {
                 *families -= 1;
                 if *families == 0 {
@@ -272,7 +272,7 @@ impl Relations {
     }
 
     /// Updates the tallies for a pod that is added to a node (`sign` 1) or removed (-1).
-    pub fn count(&mut self, nodes: &Nodes, id: FamilyId, at: Ordinal, deleting: bool, sign: i64) {
+    pub fn count_pod(&mut self, nodes: &Nodes, id: FamilyId, at: Ordinal, deleting: bool, sign: i64) {
         let family = &mut self.families[id];
         if !self.is_simulating {
             let place = family.places.entry(at.0).or_default();
@@ -313,56 +313,56 @@ impl Relations {
     }
 
     /// Finds or creates the tally with this definition. A new tally is empty until it is refreshed.
-    pub fn tally_of(&mut self, definition: Definition) -> TallyId {
+    pub fn tally_of(&mut self, definition: TallyDefinition) -> TallyId {
         if let Some(id) = self.by_definition.get(&definition) {
             return *id;
         }
-        let Definition { topology, by_node, among, skew, pods } = definition.clone();
-        let column = self.columns.iter().position(|column| column.is(&topology, by_node));
+        let TallyDefinition { topology, by_node, among, skew, pods } = definition.clone();
+        let column = self.columns.iter().position(|column| column.has_key(&topology, by_node));
         let column = column.unwrap_or_else(|| {
             self.columns.push(Column::new(topology, by_node));
             self.columns.len() - 1
         });
         let id = self.tallies.len();
-        let tally = Tally::new(column, among, skew, matches!(pods, Pods::Living(..)));
+        let tally = Tally::new(column, among, skew, matches!(pods, CountedPods::Living(..)));
         let definition = Arc::new(definition);
         self.tallies.push(TallyEntry { tally, definition: definition.clone(), families: HashSet::default() });
         self.by_definition.insert(definition, id);
         let namespace = match &pods {
-            Pods::Living(namespace, _) => Some(namespace),
-            Pods::Selected(who) => who.iter().find_map(PodSelector::only_namespace),
-            Pods::Having(_) => None,
+            CountedPods::Living(namespace, _) => Some(namespace),
+            CountedPods::Selected(who) => who.iter().find_map(PodSelector::only_namespace),
+            CountedPods::Having(_) => None,
         };
-        if !matches!(pods, Pods::Having(_)) {
-            self.space(namespace).tallies.push(id);
+        if !matches!(pods, CountedPods::Having(_)) {
+            self.namespace_state(namespace).tallies.push(id);
         }
         let families: Vec<FamilyId> = match namespace {
-            Some(namespace) => self.space(Some(namespace)).families.iter().copied().collect(),
+            Some(namespace) => self.namespace_state(Some(namespace)).families.iter().copied().collect(),
             None => self.by_identity.values().copied().collect(),
         };
-        families.into_iter().for_each(|family| self.link(family, id));
+        families.into_iter().for_each(|family| self.link_if_matching(family, id));
         id
     }
 
     /// Makes the tally count the family, if its definition matches.
-    fn link(&mut self, family: FamilyId, id: TallyId) {
+    fn link_if_matching(&mut self, family: FamilyId, id: TallyId) {
         let counted = &mut self.tallies[id];
         let pod = &self.families[family].pod;
         let labels = self.spaces.get(&pod.namespace).map_or(&[][..], |space| &space.labels[..]);
-        if counted.definition.pods.contain(pod, labels) && counted.families.insert(family) {
+        if counted.definition.pods.includes_family(pod, labels) && counted.families.insert(family) {
             self.families[family].feeds.push(id);
         }
     }
 
     /// The tallies for terms of other pods that match this one: (role, tally).
-    pub fn matching_terms(&mut self, pod: &Identity, roles: fn(Role) -> bool) -> Vec<(Role, TallyId)> {
+    pub fn matching_terms(&mut self, pod: &FamilyKey, roles: fn(TermKind) -> bool) -> Vec<(TermKind, TallyId)> {
         let space = self.spaces.get(&pod.namespace);
         let labels = space.map_or(&[][..], |space| &space.labels[..]);
         let here = space.into_iter().flat_map(|space| space.carried.keys());
         let all = here.chain(self.anywhere.carried.keys());
         let matching = all.filter(|term| roles(term.role) && term.who.selects(&pod.namespace, labels, &pod.labels));
         let matching: Vec<AffinityTerm> = matching.cloned().collect();
-        matching.into_iter().map(|term| (term.role, self.tally_of(Definition::having(term)))).collect()
+        matching.into_iter().map(|term| (term.role, self.tally_of(TallyDefinition::for_term(term)))).collect()
     }
 
     /// The labels of a namespace.
@@ -403,13 +403,13 @@ impl Relations {
         if space.labels != labels {
             space.labels = labels;
             if !space.families.is_empty() {
-                self.reset();
+                self.drop_tallies();
             }
         }
     }
 
     /// A number that stays the same while no tally of the rules changes.
-    pub fn changes(&self, rules: &Rules) -> u64 {
+    pub fn change_count(&self, rules: &Rules) -> u64 {
         rules.tallies().map(|tally| self.tallies[tally].tally.changes).fold(0, u64::wrapping_add)
     }
 
@@ -420,20 +420,20 @@ impl Relations {
         }
     }
 
-    fn space(&mut self, namespace: Option<&Str>) -> &mut NamespaceState {
+    fn namespace_state(&mut self, namespace: Option<&Str>) -> &mut NamespaceState {
         match namespace {
             Some(namespace) => self.spaces.entry(namespace.clone()).or_default(),
             None => &mut self.anywhere,
         }
     }
 
-    fn refresh(&mut self, nodes: &Nodes, id: TallyId) {
+    fn refresh_tally(&mut self, nodes: &Nodes, id: TallyId) {
         let TallyEntry { tally, families, .. } = &mut self.tallies[id];
         if tally.is_current(nodes) {
             return;
         }
         let column = &mut self.columns[tally.column];
-        column.catch_up(nodes);
+        column.sync_with_nodes(nodes);
         let (all, living) = (&self.families, tally.living);
         let places = families.iter().flat_map(|family| all[*family].places.iter());
         let pods = places.map(|(node, [stay, go])| (*node, i64::from(*stay) + if living { 0 } else { i64::from(*go) }));
@@ -441,14 +441,14 @@ impl Relations {
     }
 
     /// Drops all tallies if there are many more than the families need.
-    fn sweep(&mut self) {
+    fn drop_tallies_if_many(&mut self) {
         if self.tallies.len() > TALLIES_MIN.max(self.by_identity.len() * 8) {
-            self.reset();
+            self.drop_tallies();
         }
     }
 
     /// Drops all tallies. They are made again when needed.
-    fn reset(&mut self) {
+    fn drop_tallies(&mut self) {
         for counted in std::mem::take(&mut self.tallies) {
             self.woken.extend(counted.tally.waiting);
         }

@@ -20,7 +20,7 @@ use crate::class::Classes;
 use crate::gang::Gangs;
 use crate::interner::Interner;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, InterPodSpec, LIST_MAX, Pod};
+use crate::pod::{InterPodSpec, LIST_MAX, Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
 use crate::state::{Request, State};
@@ -68,7 +68,7 @@ pub struct Unschedulable {
 /// A node was chosen for a pod with claims that have no volume yet. The reservations must be written, and the pod
 /// is assigned once the claims are bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Choice {
+pub struct PendingAssignment {
     pub assignment: Assignment,
     pub reservations: Vec<Reservation>,
 }
@@ -82,7 +82,7 @@ pub struct Failure {
 
 /// A gang did not become complete in time. Its pods that run must be evicted, because others may need their nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Release {
+pub struct GangRelease {
     pub pods: Vec<Assignment>,
     pub message: String,
 }
@@ -91,10 +91,10 @@ pub struct Release {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Assigned(Assignment),
-    Chosen(Choice),
+    Chosen(PendingAssignment),
     Failed(Failure),
     Unschedulable(Unschedulable),
-    Released(Release),
+    Released(GangRelease),
 }
 
 /// Nodes, pods and the queue. All methods are deterministic for the given changes, times and random numbers.
@@ -104,7 +104,7 @@ pub struct Scheduler {
     state: State,
     pub(crate) queue: Queue,
     pods: HashMap<Key, Entry>,
-    demands: Interner<Demands>,
+    demands: Interner<SchedulingConstraints>,
     labels: Interner<Vec<(Str, Str)>>,
     ties: Interner<InterPodSpec>,
     images: Interner<Vec<Str>>,
@@ -177,19 +177,19 @@ impl Scheduler {
     }
 
     /// The number of pods that wait for a node.
-    pub fn waiting(&self) -> usize {
+    pub fn waiting_count(&self) -> usize {
         self.queue.len()
     }
 
     /// The numbers of ready, backing-off and parked pods.
-    pub fn pending(&self) -> [usize; 3] {
+    pub fn queue_lengths(&self) -> [usize; 3] {
         self.queue.lengths()
     }
 
     /// When `schedule` may next have something to do; Some(now or earlier) if pods are ready.
     pub fn wakes_at(&self) -> Option<Instant> {
         let settles = self.claims_changed && !self.binding.is_empty();
-        if settles || self.capacity_grew || self.queue.ready() > 0 {
+        if settles || self.capacity_grew || self.queue.ready_count() > 0 {
             return Some(Instant(0));
         }
         [self.queue.wakes_at(), self.gangs.wakes_at(), self.binding_due].into_iter().flatten().min()
@@ -201,8 +201,8 @@ impl Scheduler {
         let new = self.state.nodes.ordinal(name).is_none();
         if self.state.nodes.put(object) {
             if new {
-                self.count_absent(name);
-                self.reserve_again(name);
+                self.add_known_pods_to_node(name);
+                self.reapply_nominations(name);
             }
             self.claims_changed = true;
             self.release_parked();
@@ -214,7 +214,7 @@ impl Scheduler {
         let Some(at) = self.state.nodes.ordinal(name) else { return };
         for (_, key) in std::mem::take(&mut self.state.nodes.residents[at.index()]) {
             let Some(entry) = self.pods.get(&key) else { continue };
-            self.state.load(at, &entry.pod, -1);
+            self.state.add_pod_load(at, &entry.pod, -1);
             self.absent.entry(name.into()).or_default().insert(key);
         }
         for nomination in self.nominated.values_mut().filter(|each| each.at == Some(at)) {
@@ -242,7 +242,7 @@ impl Scheduler {
     pub fn put_namespace(&mut self, name: &str, object: Option<&Value>) {
         let labels = labels_of(object.and_then(|object| object.path(&["metadata", "labels"])));
         self.state.relations.put_namespace(name, labels);
-        self.wake();
+        self.requeue_woken_pods();
     }
 
     /// Updates the selector of a Service, ReplicationController, ReplicaSet or StatefulSet, for default topology
@@ -267,7 +267,7 @@ impl Scheduler {
         pod.labels = self.labels.intern(pod.labels);
         pod.ties = self.ties.intern(pod.ties);
         pod.images = self.images.intern(pod.images);
-        pod.family = self.state.relations.join(&pod);
+        pod.family = self.state.relations.join_family(&pod);
         let key = key_of(&pod.namespace, &pod.name);
         let before = self.pods.remove(&key);
         let nominated_before = before.as_ref().is_none_or(|b| b.pod.uid != pod.uid || !b.pod.nominated.is_empty());
@@ -300,9 +300,9 @@ impl Scheduler {
                 self.release_parked();
             }
         }
-        self.gangs.change(&key, before.as_ref().map(|before| &*before.pod), Some(&pod));
+        self.gangs.update_pod(&key, before.as_ref().map(|before| &*before.pod), Some(&pod));
         if let Some(before) = before {
-            self.state.relations.leave(before.pod.family);
+            self.state.relations.leave_family(before.pod.family);
         }
         let waits = pod.node.is_empty()
             && node.is_none()
@@ -321,7 +321,7 @@ impl Scheduler {
         let pod = Arc::new(pod);
         self.sync_nomination(&key, &pod, waits, nominated_before);
         self.pods.insert(key, Entry { pod, placed_on: node });
-        self.wake();
+        self.requeue_woken_pods();
     }
 
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
@@ -329,13 +329,13 @@ impl Scheduler {
         self.queue.remove(&key);
         self.cancel_binding(&key);
         let Some(entry) = self.pods.remove(&key) else { return };
-        self.gangs.change(&key, Some(&entry.pod), None);
+        self.gangs.update_pod(&key, Some(&entry.pod), None);
         self.clear_nomination(&key);
         if let Some(node) = &entry.placed_on {
             self.remove_from_node(node, &key, &entry.pod);
             self.release_parked();
         }
-        self.state.relations.leave(entry.pod.family);
+        self.state.relations.leave_family(entry.pod.family);
     }
 
     /// Undoes an assignment whose binding failed, and retries the pod later.
@@ -352,7 +352,7 @@ impl Scheduler {
         if let Some(together) = binding.and_then(|binding| binding.together) {
             self.requeue_gang(&together, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
-            self.reserve(&key, node, pod); // others of its gang may be bound already
+            self.add_nomination(&key, node, pod); // others of its gang may be bound already
         }
     }
 
@@ -366,7 +366,7 @@ impl Scheduler {
             self.remove_from_node(&node, key, &pod);
             self.release_parked();
         }
-        self.queue.put_back(key, &pod.uid, pod.priority, now);
+        self.queue.requeue(key, &pod.uid, pod.priority, now);
     }
 
     /// Retries all parked pods. Called when a decision could not be carried out.
@@ -410,12 +410,12 @@ impl Scheduler {
                 continue;
             }
             self.state.profile = self.profiles[profile].0.clone();
-            let own = self.release(&key);
+            let own = self.take_nomination(&key);
             let lower = self.nominations_below(pod.priority);
-            self.load_reserved(&lower, -1);
+            self.add_nominated_load(&lower, -1);
             let first = own.as_ref().and_then(|own| own.at);
             let plain = own.is_none() && lower.is_empty();
-            let placed = match self.request_of(&pod) {
+            let placed = match self.build_request(&pod) {
                 Ok(request) => {
                     let plain = plain && !request.has_own_constraints();
                     let found = self.place(&request, pod.priority, first, plain);
@@ -432,18 +432,18 @@ impl Scheduler {
                 }
                 Err(message) => Err(self.preempt(own.as_ref(), &pod, None, message, false)),
             };
-            self.load_reserved(&lower, 1);
+            self.add_nominated_load(&lower, 1);
             match placed {
                 Ok((at, reservations)) => {
                     self.assume(&key, &pod, at);
-                    self.wake();
+                    self.requeue_woken_pods();
                     outcomes.push(self.assign(key, &pod, at, reservations, None, now));
                 }
                 Err(PreemptionResult { message, nominated, victims }) => {
-                    self.queue.park(&key, now);
+                    self.queue.record_failure(&key, now);
                     match nominated.clone().or(own.map(|own| own.node)) {
                         Some(node) if node.is_empty() => self.release_parked(), // what was reserved for it is free
-                        Some(node) => self.reserve(&key, node, pod.clone()),
+                        Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}
                     }
                     let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
@@ -458,7 +458,7 @@ impl Scheduler {
 
     /// Counts a pod on its node.
     fn assume(&mut self, key: &Key, pod: &Pod, at: Ordinal) {
-        self.state.load(at, pod, 1);
+        self.state.add_pod_load(at, pod, 1);
         self.state.nodes.add_pod(at, pod.priority, key);
         if let Some(entry) = self.pods.get_mut(key) {
             entry.placed_on = Some(self.state.nodes.name[at.index()].clone());
@@ -471,7 +471,7 @@ impl Scheduler {
     }
 
     /// Builds the input of the filters for a pod. Fails with the reason if the pod cannot run on any node yet.
-    fn request_of(&mut self, pod: &Pod) -> Result<Request, String> {
+    fn build_request(&mut self, pod: &Pod) -> Result<Request, String> {
         let State { profile, nodes, relations, volumes } = &mut self.state;
         if let Some(list) = pod.overlong_list {
             return Err(format!("0/{} nodes are available: the pod has more than {LIST_MAX} {list}.", nodes.len()));
@@ -488,9 +488,9 @@ impl Scheduler {
         if pod.claims.is_empty() {
             return Ok(request);
         }
-        let needs = volumes.needs(pod, profile.has(Plugin::VolumeZone));
+        let needs = volumes.requirements_of(pod, profile.is_enabled(Plugin::VolumeZone));
         let needs = needs.map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
-        let demands = Demands { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
+        let demands = SchedulingConstraints { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
         request.demands = Arc::new(demands);
         request.attaches = needs.attaches;
         request.exclusive = needs.exclusive;
@@ -500,7 +500,7 @@ impl Scheduler {
 
     fn add_to_node(&mut self, node: &Str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
-            self.state.load(at, pod, 1);
+            self.state.add_pod_load(at, pod, 1);
             self.state.nodes.add_pod(at, pod.priority, key);
         } else {
             self.absent.entry(node.clone()).or_default().insert(key.clone());
@@ -509,7 +509,7 @@ impl Scheduler {
 
     fn remove_from_node(&mut self, node: &str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
-            self.state.load(at, pod, -1);
+            self.state.add_pod_load(at, pod, -1);
             self.state.nodes.remove_pod(at, key);
         } else if let Some(keys) = self.absent.get_mut(node) {
             keys.remove(key);
@@ -520,7 +520,7 @@ impl Scheduler {
     }
 
     /// Adds the already known pods of a new node to its load.
-    fn count_absent(&mut self, name: &str) {
+    fn add_known_pods_to_node(&mut self, name: &str) {
         for key in self.absent.remove(name).unwrap_or_default() {
             if let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) {
                 self.add_to_node(&name.into(), &key, &pod);
@@ -534,7 +534,7 @@ impl Scheduler {
     }
 
     /// Requeues the pods that waited for other pods to be placed.
-    fn wake(&mut self) {
+    fn requeue_woken_pods(&mut self) {
         let woken = std::mem::take(&mut self.state.relations.woken);
         woken.iter().for_each(|key| self.queue.release_one(key));
     }

@@ -14,9 +14,9 @@ use std::fmt::{Display, Formatter};
 use knarr_base::{Instant, SeededRng};
 use knarr_value::{Str, Value};
 
-use crate::changes::{Subject, subject_of};
+use crate::changes::{WatchedKind, watched_kind_of};
 use crate::pod::Pod;
-use crate::scheduler::{Assignment, Choice, Explanation, Options, Outcome, Release, Scheduler};
+use crate::scheduler::{Assignment, Explanation, GangRelease, Options, Outcome, PendingAssignment, Scheduler};
 use crate::{HashMap, HashSet};
 
 /// Virtual time between two attempts: the longest back-off of a pod.
@@ -91,9 +91,9 @@ impl Snapshot {
     /// Adds or replaces an object. Objects of kinds that do not matter to scheduling are ignored. Earlier decisions can no
     /// longer be explained.
     pub fn put(&mut self, object: &Value) {
-        let Some(subject) = subject_of(object) else { return };
+        let Some(subject) = watched_kind_of(object) else { return };
         self.clear_history();
-        if subject == Subject::Pod {
+        if subject == WatchedKind::Pod {
             let pod = self.default_scheduler_name(Pod::of(object));
             self.remove_waiting(&pod.namespace, &pod.name);
             if pod.node.is_empty() && !pod.ended {
@@ -105,7 +105,7 @@ impl Snapshot {
             return;
         }
         let text = |field: &str| object.str_at(&["metadata", field]);
-        self.scheduler.change(subject, text("namespace"), text("name"), Some(object));
+        self.scheduler.apply_change(subject, text("namespace"), text("name"), Some(object));
     }
 
     /// Cordons a node and moves its pods, except DaemonSet pods, to the waiting list. With `gone`, also removes the
@@ -151,7 +151,7 @@ impl Snapshot {
         for pods in &self.decided[..=last] {
             schedule_all(&mut again, pods);
         }
-        again.account()
+        again.take_explanation()
     }
 
     /// Assigns a pod without a scheduler name to the first profile, in place of the API server's defaulting.
@@ -216,7 +216,7 @@ fn record_outcome(
         scheduler.keep_volumes(&choice.assignment);
     }
     match outcome {
-        Outcome::Assigned(assignment) | Outcome::Chosen(Choice { assignment, .. }) => {
+        Outcome::Assigned(assignment) | Outcome::Chosen(PendingAssignment { assignment, .. }) => {
             if let Some(index) = at(&assignment.namespace, &assignment.name) {
                 decisions.nodes[index] = scheduler.nodes().ordinal(&assignment.node).map(|at| at.0);
                 decisions.reasons.remove(&index);
@@ -231,7 +231,7 @@ fn record_outcome(
             evict(scheduler, position, decisions, why.victims, &reason)
         }
         Outcome::Failed(_) => false, // no pod waits for volumes here
-        Outcome::Released(Release { pods, message }) => evict(scheduler, position, decisions, pods, &message),
+        Outcome::Released(GangRelease { pods, message }) => evict(scheduler, position, decisions, pods, &message),
     }
 }
 

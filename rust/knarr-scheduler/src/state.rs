@@ -7,7 +7,7 @@ use knarr_value::Str;
 use crate::attachments::{Attachment, ClaimName};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugin_result::PluginResult;
-use crate::pod::{Demands, FamilyId, Pod};
+use crate::pod::{FamilyId, Pod, SchedulingConstraints};
 use crate::profile::Profile;
 use crate::relations::{Relations, Rules};
 use crate::volumes::Volumes;
@@ -27,7 +27,7 @@ pub struct Request {
     /// The position of the pod's profile.
     pub profile: usize,
     pub family: FamilyId,
-    pub demands: Arc<Demands>,
+    pub demands: Arc<SchedulingConstraints>,
     pub rules: Arc<Rules>,
     pub images: Arc<Vec<Str>>,
     /// Volumes that must be attached to the node.
@@ -46,18 +46,18 @@ impl Request {
     }
 
     /// The first external plugin that rejects the node.
-    pub fn refusal(&self, at: Ordinal) -> Option<&PluginResult> {
+    pub fn rejecting_plugin(&self, at: Ordinal) -> Option<&PluginResult> {
         self.opinions.as_ref()?.iter().find(|opinion| !opinion.admits(at))
     }
 }
 
 impl State {
     /// Adds a pod to a node (`sign` 1) or removes it (-1).
-    pub fn load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
+    pub fn add_pod_load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
         self.nodes.add_load(at, &pod.demands, sign);
-        self.relations.count(&self.nodes, pod.family, at, pod.deleting, sign);
+        self.relations.count_pod(&self.nodes, pod.family, at, pod.deleting, sign);
         if !pod.claims.is_empty() {
-            self.volumes.attachments.count(&self.nodes.name[at.index()], pod, sign);
+            self.volumes.attachments.count_pod_claims(&self.nodes.name[at.index()], pod, sign);
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::topology::{Column, NO_DOMAIN};
 use crate::{HashMap, HashSet};
 
 impl NodeFilter {
-    fn is_all(&self) -> bool {
+    fn matches_all_nodes(&self) -> bool {
         self.selected.is_none() && self.tolerated.is_none() && self.keys.is_empty()
     }
 
@@ -80,8 +80,8 @@ impl Tally {
     pub fn rebuild(&mut self, nodes: &Nodes, column: &Column, pods: impl Iterator<Item = (u32, i64)>) {
         self.counts.clear();
         self.counts.resize(column.members.len(), 0);
-        self.eligible = (!self.among.is_all()).then(|| {
-            let mut eligible = FixedBitSet::with_capacity(nodes.width());
+        self.eligible = (!self.among.matches_all_nodes()).then(|| {
+            let mut eligible = FixedBitSet::with_capacity(nodes.column_len());
             eligible.extend(nodes.live.ones().filter(|at| self.among.contains(nodes, *at)));
             eligible
         });
@@ -104,9 +104,9 @@ impl Tally {
         }
         self.domains = self.domains_with.values().sum();
         self.lowest = self.domains_with.keys().copied().min().unwrap_or(0);
-        self.bound = self.bound_now();
+        self.bound = self.compute_bound();
         self.over.clear();
-        self.over.grow(nodes.width());
+        self.over.grow(nodes.column_len());
         for (domain, members) in column.members.iter().enumerate() {
             if self.counts[domain] > self.bound {
                 self.over.extend(members.iter().map(|node| *node as usize));
@@ -126,21 +126,21 @@ impl Tally {
         self.changes += 1;
         let old = self.bound;
         if self.skew.is_some() {
-            self.move_domain(before, now);
-            self.bound = self.bound_now();
+            self.update_histogram(before, now);
+            self.bound = self.compute_bound();
         }
         if old == self.bound {
-            self.mark(column, domain, before > old);
+            self.update_over_bits(column, domain, before > old);
         } else {
             for each in 0..self.counts.len() {
                 let count = if each == domain { before } else { self.counts[each] };
-                self.mark(column, each, count > old);
+                self.update_over_bits(column, each, count > old);
             }
         }
     }
 
     /// The number of pods in the node's domain.
-    pub fn at(&self, column: &Column, node: usize) -> i64 {
+    pub fn count_in_domain_of(&self, column: &Column, node: usize) -> i64 {
         let domain = column.domain[node];
         if domain == NO_DOMAIN { 0 } else { self.counts[domain as usize] }
     }
@@ -150,7 +150,7 @@ impl Tally {
         column.domain.get(node).filter(|domain| eligible && **domain != NO_DOMAIN).map(|domain| *domain as usize)
     }
 
-    fn move_domain(&mut self, before: i64, now: i64) {
+    fn update_histogram(&mut self, before: i64, now: i64) {
         *self.domains_with.entry(now).or_default() += 1;
         if let Some(left) = self.domains_with.get_mut(&before) {
             *left -= 1;
@@ -167,7 +167,7 @@ impl Tally {
         }
     }
 
-    fn bound_now(&self) -> i64 {
+    fn compute_bound(&self) -> i64 {
         self.skew.as_ref().map_or(0, |skew| {
             let lowest = if (self.domains as i64) < skew.domains_min { 0 } else { self.lowest };
             skew.max + lowest - i64::from(skew.own)
@@ -175,7 +175,7 @@ impl Tally {
     }
 
     /// Updates `over` for a domain's nodes. `was` says whether the domain exceeded the bound before.
-    fn mark(&mut self, column: &Column, domain: usize, was: bool) {
+    fn update_over_bits(&mut self, column: &Column, domain: usize, was: bool) {
         let over = self.counts[domain] > self.bound;
         if over != was {
             column.members[domain].iter().for_each(|node| self.over.set(*node as usize, over));

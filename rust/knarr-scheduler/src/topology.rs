@@ -35,16 +35,16 @@ impl Column {
         Column { key, by_node, domain, members, labelled, version: u64::MAX }
     }
 
-    pub fn is(&self, key: &str, by_node: bool) -> bool {
+    pub fn has_key(&self, key: &str, by_node: bool) -> bool {
         self.key == key && self.by_node == by_node
     }
 
     /// Reads the labels again if a node has changed.
-    pub fn catch_up(&mut self, nodes: &Nodes) {
+    pub fn sync_with_nodes(&mut self, nodes: &Nodes) {
         if self.version == nodes.version() {
             return;
         }
-        let width = nodes.width();
+        let width = nodes.column_len();
         let mut values: HashMap<&str, u32> = HashMap::default();
         self.members.clear();
         self.domain.clear();

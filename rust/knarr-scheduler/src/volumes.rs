@@ -27,7 +27,7 @@ use objects::{Capacity, Claim, Class, Volume};
 pub use objects::{Identity, SELECTED_NODE};
 pub use reservation::Reservation;
 
-const ONE_POD: &str = "ReadWriteOncePod";
+const READ_WRITE_ONCE_POD: &str = "ReadWriteOncePod";
 
 /// The requirements of a pod's claims on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Volumes {
 
     fn add_volume(&mut self, volume: Volume) {
         let name = volume.id.name.clone();
-        if let Some(holder) = volume.holder() {
+        if let Some(holder) = volume.effective_claim_ref() {
             self.held.entry(holder.claim.clone()).or_default().insert(name.clone());
         } else if volume.available {
             self.free.insert(&volume.class, volume.terms.as_deref(), &(volume.storage, name.clone()));
@@ -91,7 +91,7 @@ impl Volumes {
 
     fn take_volume(&mut self, name: &str) -> Option<Volume> {
         let (name, volume) = self.volumes.remove_entry(name)?;
-        match volume.holder() {
+        match volume.effective_claim_ref() {
             Some(holder) => {
                 if self.held.get_mut(&holder.claim).is_some_and(|names| names.remove(&name) && names.is_empty()) {
                     self.held.remove(&holder.claim);
@@ -135,7 +135,7 @@ impl Volumes {
 
     /// The requirements of the pod's claims on its node. zoned: the plugin VolumeZone is enabled. Errors: why no node is
     /// suitable now, in kube-scheduler's words.
-    pub fn needs(&self, pod: &Pod, zoned: bool) -> Result<VolumeRequirements, String> {
+    pub fn requirements_of(&self, pod: &Pod, zoned: bool) -> Result<VolumeRequirements, String> {
         let claims = self.usable_claims(pod)?;
         let waits = |claim: &Claim| claim.volume.is_empty() && self.classes.get(&claim.class).is_some_and(|c| c.waits);
         if claims.iter().any(|claim| !claim.bound && !waits(claim)) {
@@ -144,7 +144,7 @@ impl Volumes {
         let mut needs = VolumeRequirements::default();
         for (used, claim) in pod.claims.iter().zip(claims) {
             let key = (pod.namespace.clone(), used.name.clone());
-            if claim.modes.iter().any(|mode| mode == ONE_POD) {
+            if claim.modes.iter().any(|mode| mode == READ_WRITE_ONCE_POD) {
                 needs.exclusive.push(key.clone());
             }
             needs.attaches.extend(self.attachment(&key));
@@ -207,7 +207,7 @@ impl Volumes {
 
     /// Whether the node may have these volumes attached, besides those that it has already.
     pub fn may_attach(&self, node: &str, wanted: &[Attachment]) -> bool {
-        self.attachments.allow(
+        self.attachments.is_within_limits(
             node,
             wanted,
             |claim| self.attachment(claim),

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_base::{Instant, Rng, SeededRng};
-use knarr_scheduler::changes::Subject::{self, Claim, Driver, Node, Pod, StorageCapacity, StorageClass, Volume};
+use knarr_scheduler::changes::WatchedKind::{self, Claim, Driver, Node, Pod, StorageCapacity, StorageClass, Volume};
 use knarr_scheduler::volumes::SELECTED_NODE;
-use knarr_scheduler::{Choice, Failure, GROUP, MIN_AVAILABLE, Options, Outcome, Scheduler, configuration};
+use knarr_scheduler::{Failure, GROUP, MIN_AVAILABLE, Options, Outcome, PendingAssignment, Scheduler, configuration};
 use knarr_value::{Value, json, value};
 
 const SECOND: u64 = 1_000_000_000;
@@ -39,9 +39,9 @@ fn on_host(node: &str) -> Value {
 /// The nodes a, b and c, and the classes `static` and `dynamic`. Names are unique among all kinds.
 struct World {
     scheduler: Scheduler,
-    objects: BTreeMap<String, (Subject, Value)>,
+    objects: BTreeMap<String, (WatchedKind, Value)>,
     /// Changes that the scheduler has not seen.
-    unseen: BTreeMap<String, Subject>,
+    unseen: BTreeMap<String, WatchedKind>,
     version: u64,
     now: Instant,
     /// The last whole message about a pod without a node.
@@ -68,7 +68,7 @@ impl World {
         world
     }
 
-    fn create(&mut self, subject: Subject, name: &str, object: Value) -> &mut Self {
+    fn create(&mut self, subject: WatchedKind, name: &str, object: Value) -> &mut Self {
         self.objects.insert(name.into(), (subject, object));
         let uid = format!("{name}-{}", self.version);
         self.apply(name, &value!({ "metadata": { "name": name, "namespace": "ns", "uid": (uid.as_str()) } }))
@@ -134,7 +134,7 @@ impl World {
 
     fn show(&mut self, name: &str) {
         if let Some(subject) = self.unseen.remove(name) {
-            self.scheduler.change(subject, "ns", name, self.objects.get(name).map(|(_, object)| object));
+            self.scheduler.apply_change(subject, "ns", name, self.objects.get(name).map(|(_, object)| object));
         }
     }
 
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, Choice { assignment, reservations }: &Choice) -> String {
+    fn write(&mut self, PendingAssignment { assignment, reservations }: &PendingAssignment) -> String {
         let mut said = format!("{} chose {}", assignment.name, assignment.node);
         for each in reservations {
             let target = each.volume.as_ref().unwrap_or(&each.claim).name.as_str();
@@ -371,7 +371,7 @@ fn a_reservation_outlasts_a_new_list_of_the_same_objects() {
     world.disk("v", "a", "1Gi").claim("x", "static", "1Gi").claim("y", "static", "1Gi").round();
     let listed = world.objects["v"].1.clone();
     assert_eq!(world.pod("p", &["x"]).round(), ["p chose a x=v"]);
-    world.scheduler.change(Volume, "", "v", Some(&listed));
+    world.scheduler.apply_change(Volume, "", "v", Some(&listed));
     world.pod("q", &["y"]).show("q");
     assert_eq!(world.decide(), [NO_VOLUME]);
 }
@@ -390,7 +390,7 @@ fn a_gang_reserves_volumes_for_all_members_or_for_none() {
     assert_eq!(world.disk("v2", "b", "1Gi").disk("v3", "c", "1Gi").round(), ["p chose b x=v2", "q chose c y=v3"]);
     assert_eq!(world.bind("x", "v2").round(), NOTHING);
     assert_eq!(world.delete("v3").round().len(), 1, "only q has failed");
-    assert_eq!(world.scheduler.waiting(), 2, "both are tried again");
+    assert_eq!(world.scheduler.waiting_count(), 2, "both are tried again");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 #![allow(clippy::expect_used)]
 
 use knarr_base::{Instant, SeededRng};
-use knarr_scheduler::{Choice, Options, Outcome, Scheduler};
+use knarr_scheduler::{Options, Outcome, PendingAssignment, Scheduler};
 use knarr_value::{Value, json};
 
 fn value(text: &str) -> Value {
@@ -58,7 +58,7 @@ fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
     let outcomes = scheduler.schedule(Instant(at * 600_000_000_000), 10);
     let shown = outcomes.into_iter().map(|outcome| match outcome {
         Outcome::Assigned(to) => format!("{} on {}", to.name, to.node),
-        Outcome::Chosen(Choice { assignment, reservations }) => {
+        Outcome::Chosen(PendingAssignment { assignment, reservations }) => {
             let claims: Vec<&str> = reservations.iter().map(|each| each.claim.name.as_str()).collect();
             format!("{} chose {} for {}", assignment.name, assignment.node, claims.join(","))
         }

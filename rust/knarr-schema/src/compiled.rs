@@ -5,7 +5,7 @@ use crate::behavior::Behavior;
 use crate::custom::{self, Custom};
 use crate::decode::{DecodeError, DecodedObject};
 use crate::defaults::Defaults;
-use crate::doc::{CreatesDoc, DefinedBy, Dependents, KindDoc, ScaleDoc, StorageDoc};
+use crate::doc::{CreatesDoc, DefinedBy, DependentsPolicy, KindDoc, ScaleDoc, StorageDoc};
 use crate::error::{CompileError, FieldError};
 use crate::library::{Conversion, Library};
 use crate::prepare::Prepare;
@@ -101,7 +101,7 @@ pub struct CompiledKind {
     pub returns_deleted: bool,
     pub protobuf: bool,
     pub creates: Option<CreatesDoc>,
-    pub dependents: Dependents,
+    pub dependents: DependentsPolicy,
     pub delete_warning: String,
     pub virtual_kind: bool,
     /// The schema of a custom kind, which has no type of its own.
@@ -236,7 +236,7 @@ impl CompiledKind {
 
     /// Links the versions of each custom kind and drops those that are not served. Fails if a kind has no storage
     /// version.
-    pub fn link(kinds: Vec<Self>) -> Result<Vec<Self>, CompileError> {
+    pub fn link_versions(kinds: Vec<Self>) -> Result<Vec<Self>, CompileError> {
         let mut left = Vec::with_capacity(kinds.len());
         let mut rest = kinds;
         while let Some(first) = rest.first() {
@@ -249,15 +249,15 @@ impl CompiledKind {
                 left.extend(versions);
                 continue;
             }
-            let served = Custom::link(&mut customs)?;
+            let served = Custom::link_versions(&mut customs)?;
             left.extend(versions.into_iter().zip(served).filter(|(_, served)| *served).map(|(kind, _)| kind));
         }
         Ok(left)
     }
 
     /// Whether this is the storage version, whose records can be served without conversion.
-    pub fn is_stored(&self) -> bool {
-        self.storage.is_none() && self.custom.as_ref().is_none_or(Custom::is_stored)
+    pub fn is_storage_version(&self) -> bool {
+        self.storage.is_none() && self.custom.as_ref().is_none_or(Custom::is_storage_version)
     }
 
     /// Whether a record with the schema tag `form` can be served in this version unchanged.
@@ -291,32 +291,32 @@ impl CompiledKind {
     }
 
     /// Fill in defaults. `value` is the result of [`Self::decode`].
-    pub fn default(&self, value: &mut Value) {
+    pub fn apply_defaults(&self, value: &mut Value) {
         if let Some(custom) = &self.custom {
             return custom.default(value);
         }
         self.defaults.run(self.type_id, value);
-        crate::decode::reorder(&self.types, self.type_id, value);
+        crate::decode::restore_field_order(&self.types, self.type_id, value);
     }
 
     /// The steps of Kubernetes' strategies before a create: drop the status, set the generation, clear fields that
     /// clients may not set.
     pub fn prepare_create(&self, value: &mut Value) {
         self.prepare.create(&self.types, self.type_id, value);
-        self.sort(value);
+        self.sort_custom_fields(value);
     }
 
     /// Prepares an update: `new` keeps the fields of `old` that the request may not change, and the generation
     /// increases if a relevant field changed.
     pub fn prepare_update(&self, new: &mut Value, old: &Value, subresource: Subresource) {
         self.prepare.update(&self.types, self.type_id, new, old, &subresource);
-        self.sort(new);
+        self.sort_custom_fields(new);
     }
 
     /// Sorts the fields of a custom object by name.
-    fn sort(&self, value: &mut Value) {
+    fn sort_custom_fields(&self, value: &mut Value) {
         if self.custom.is_some() {
-            custom::prune::sort(value);
+            custom::prune::sort_fields(value);
         }
     }
 
@@ -374,8 +374,11 @@ impl CompiledKind {
     }
 
     /// The values of the selectable fields, in declared order, with those of metadata first.
-    pub fn selectable(&self, value: &Value) -> Vec<(Str, Str)> {
-        self.selectable.iter().map(|one| (one.field.clone(), select(value, &one.paths, &one.default))).collect()
+    pub fn selectable_values(&self, value: &Value) -> Vec<(Str, Str)> {
+        self.selectable
+            .iter()
+            .map(|one| (one.field.clone(), read_selectable_value(value, &one.paths, &one.default)))
+            .collect()
     }
 
     /// The names that a field selector may use.
@@ -408,7 +411,7 @@ fn selectable(doc: &KindDoc) -> Vec<SelectableField> {
         .collect()
 }
 
-fn select(value: &Value, paths: &[Vec<Str>], default: &Str) -> Str {
+fn read_selectable_value(value: &Value, paths: &[Vec<Str>], default: &Str) -> Str {
     for path in paths {
         let found = path.iter().try_fold(value, |at, name| at.get(name));
         match found {

@@ -38,7 +38,7 @@ pub struct DecodeError {
 
 impl DecodeError {
     /// An error with the same text for the decoder and the converter.
-    pub(crate) fn plain(text: String) -> Self {
+    pub(crate) fn from_message(text: String) -> Self {
         Self { decoder: text.clone(), converter: text }
     }
 
@@ -84,7 +84,7 @@ pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
     if object.as_map().into_iter().flatten().all(|(name, value)| value.nests_within(levels(name))) {
         return Ok(());
     }
-    Err(DecodeError::plain(format!("the object exceeds the maximum depth of {OBJECT_DEPTH_MAX} levels")))
+    Err(DecodeError::from_message(format!("the object exceeds the maximum depth of {OBJECT_DEPTH_MAX} levels")))
 }
 
 /// The position of the decoder; its text is built only for errors.
@@ -143,7 +143,7 @@ impl Decoder<'_> {
         // Fields with their positions in the table; they are nearly always in order.
         let mut found: Vec<(usize, Str, Value)> = Vec::with_capacity(map.len() + 2);
         for (name, value) in map {
-            match of.position(&name) {
+            match of.field_index(&name) {
                 Some(position) => {
                     let field = &of.fields[position];
                     let here = Location { parent: Some(place), step: Step::Name(&name), owner };
@@ -169,7 +169,7 @@ impl Decoder<'_> {
                     out.insert(name, value);
                 }
                 None if field.always => {
-                    out.insert(field.name.clone(), types.zero(field));
+                    out.insert(field.name.clone(), types.zero_value(field));
                 }
                 None => {}
             }
@@ -195,7 +195,7 @@ impl Decoder<'_> {
         match (shape, value) {
             // Inside lists and maps, null is the zero value of the item's type.
             (Shape::Raw | Shape::Any | Shape::Fields, value) => value,
-            (shape, Value::Null) => self.zero(shape),
+            (shape, Value::Null) => self.zero_value(shape),
             (Shape::Struct(id), Value::Map(map)) => Value::Map(self.decode_struct(*id, map, place)),
             (Shape::List(inner), Value::List(items)) => {
                 let mut out = Vec::with_capacity(items.len());
@@ -231,7 +231,7 @@ impl Decoder<'_> {
             (shape, value) => match scalar::decode_special(shape, &value) {
                 Some(Ok(value)) => value,
                 Some(Err(error)) => {
-                    self.fail(error);
+                    self.record_error(error);
                     Value::Null
                 }
                 None => {
@@ -242,7 +242,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn zero(&self, shape: &Shape) -> Value {
+    fn zero_value(&self, shape: &Shape) -> Value {
         match shape {
             Shape::Str | Shape::Bytes => Value::from(""),
             Shape::Int32 | Shape::Int64 | Shape::Double | Shape::IntOrString => Value::Int(0),
@@ -254,7 +254,7 @@ impl Decoder<'_> {
     }
 
     /// Records the error of a special scalar, whose text is the same for the decoder and the converter.
-    fn fail(&mut self, error: String) {
+    fn record_error(&mut self, error: String) {
         self.error.get_or_insert_with(|| DecodeError { decoder: error.clone(), converter: error });
     }
 
@@ -356,13 +356,13 @@ fn go_name(of: &Type, kind: &str) -> String {
 
 /// Restores the table's order of fields, and the order of map keys, after something was added. Parts that are already
 /// in order are not touched.
-pub fn reorder(types: &TypeTable, id: TypeId, value: &mut Value) {
+pub fn restore_field_order(types: &TypeTable, id: TypeId, value: &mut Value) {
     let Value::Map(map) = value else { return };
     let of = types.get(id);
     let mut last = 0;
     let mut ordered = true;
     for (name, value) in map.iter_mut() {
-        let Some(position) = of.position(name) else { continue };
+        let Some(position) = of.field_index(name) else { continue };
         ordered &= position >= last;
         last = position;
         reorder_shape(types, &of.fields[position].shape, value);
@@ -374,7 +374,7 @@ pub fn reorder(types: &TypeTable, id: TypeId, value: &mut Value) {
 
 fn reorder_shape(types: &TypeTable, shape: &Shape, value: &mut Value) {
     match (shape, value) {
-        (Shape::Struct(id), value) => reorder(types, *id, value),
+        (Shape::Struct(id), value) => restore_field_order(types, *id, value),
         (Shape::List(inner), Value::List(items)) if !is_scalar(inner) => {
             items.iter_mut().for_each(|item| reorder_shape(types, inner, item));
         }
@@ -398,6 +398,6 @@ fn is_scalar(shape: &Shape) -> bool {
 /// Sorts the fields of one struct; unknown ones go last.
 fn sort_fields(of: &Type, map: &mut Map) {
     let mut entries: Vec<(Str, Value)> = std::mem::take(map).into_iter().collect();
-    entries.sort_by_key(|(name, _)| of.position(name).unwrap_or(usize::MAX));
+    entries.sort_by_key(|(name, _)| of.field_index(name).unwrap_or(usize::MAX));
     *map = entries.into_iter().collect();
 }

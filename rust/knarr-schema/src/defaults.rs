@@ -3,7 +3,7 @@
 //!
 //! A kind is compiled to the part of its type graph that has defaults, so nothing else is visited.
 
-use crate::doc::{read, to_value};
+use crate::doc::{parse_node_args, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
 use crate::rules::condition::Condition;
@@ -91,7 +91,7 @@ struct Doc {
 impl DefaultNode {
     fn build(at: &str, doc: &Json, library: &Library) -> Result<Self, CompileError> {
         let what = doc.get("default").and_then(Json::as_str).unwrap_or("");
-        let form: Doc = read(at, doc)?;
+        let form: Doc = parse_node_args(at, doc)?;
         let split = |text: &str| text.split('.').map(Str::from).collect::<Vec<_>>();
         let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
         let path = split(&form.path);

@@ -91,7 +91,7 @@ pub struct KindDoc {
     #[serde(default)]
     pub creates: Option<CreatesDoc>,
     #[serde(default)]
-    pub dependents: Dependents,
+    pub dependents: DependentsPolicy,
     /// The warning for a client whose delete does not say what happens to dependents.
     #[serde(default)]
     pub delete_warning: String,
@@ -200,7 +200,7 @@ pub struct ScaleDoc {
 /// The default policy for the dependents of a deleted object (rest.GarbageCollectionPolicy).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Dependents {
+pub enum DependentsPolicy {
     /// Dependents are deleted with their owner.
     #[default]
     Delete,
@@ -303,7 +303,7 @@ pub struct CreatesDoc {
 }
 
 /// Deserializes a node's arguments. Its `rule` tag is removed first, so that an unknown field is an error.
-pub(crate) fn read<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, CompileError> {
+pub(crate) fn parse_node_args<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, CompileError> {
     let mut doc = doc.clone();
     if let Some(map) = doc.as_object_mut() {
         map.remove("rule");

@@ -32,7 +32,7 @@ pub enum Rule {
 }
 
 /// Builds a rule, parsing its arguments once. Fails if they are invalid.
-pub fn with<T>(given: Json, run: fn(&T, &Scope<'_>, &mut Vec<FieldError>)) -> BuildResult<Check>
+pub fn rule_with_args<T>(given: Json, run: fn(&T, &Scope<'_>, &mut Vec<FieldError>)) -> BuildResult<Check>
 where
     T: DeserializeOwned + Send + Sync + 'static,
 {
@@ -122,7 +122,7 @@ impl Library {
 
     /// The check for a node `{"rule": "native", "name": ..., "with": {...}}`.
     pub(crate) fn rule(&self, at: &str, name: &str, given: Option<Json>) -> Result<Box<Check>, CompileError> {
-        match (find(at, &self.rules, "rule", name)?, given) {
+        match (find_native(at, &self.rules, "rule", name)?, given) {
             (Rule::Plain(run), None) => Ok(Box::new(run)),
             (Rule::Plain(_), Some(_)) => Err(CompileError::new(at, format!("the rule {name} takes no arguments"))),
             (Rule::With(make), given) => make(given.unwrap_or_else(|| serde_json::json!({})))
@@ -131,29 +131,29 @@ impl Library {
     }
 
     pub(crate) fn defaulter(&self, at: &str, name: &str) -> Result<Defaulter, CompileError> {
-        find(at, &self.defaults, "default", name)
+        find_native(at, &self.defaults, "default", name)
     }
 
     pub(crate) fn step(&self, at: &str, name: &str) -> Result<Step, CompileError> {
-        find(at, &self.steps, "step", name)
+        find_native(at, &self.steps, "step", name)
     }
 
     /// The function that fills a column's cells.
     pub fn cell(&self, at: &str, name: &str) -> Result<Cell, CompileError> {
-        find(at, &self.cells, "cell", name)
+        find_native(at, &self.cells, "cell", name)
     }
 
     pub(crate) fn conversion(&self, name: &str) -> Result<Conversion, CompileError> {
-        find("storage", &self.conversions, "conversion", name)
+        find_native("storage", &self.conversions, "conversion", name)
     }
 
     pub(crate) fn plugin(&self, name: &str, settings: Json) -> Result<Box<dyn Plugin>, CompileError> {
-        let make = find("admission", &self.plugins, "plugin", name)?;
+        let make = find_native("admission", &self.plugins, "plugin", name)?;
         make(or_empty(settings)).map_err(|error| CompileError::new(format!("admission/{name}"), error.to_string()))
     }
 
     pub(crate) fn behavior(&self, name: &str, settings: Json) -> Result<Box<dyn Behavior>, CompileError> {
-        let make = find("behavior", &self.behaviors, "behavior", name)?;
+        let make = find_native("behavior", &self.behaviors, "behavior", name)?;
         make(or_empty(settings)).map_err(|error| CompileError::new(format!("behavior/{name}"), error.to_string()))
     }
 }
@@ -162,6 +162,11 @@ fn or_empty(settings: Json) -> Json {
     if settings.is_null() { serde_json::json!({}) } else { settings }
 }
 
-fn find<T: Copy>(at: &str, among: &BTreeMap<&'static str, T>, what: &str, name: &str) -> Result<T, CompileError> {
+fn find_native<T: Copy>(
+    at: &str,
+    among: &BTreeMap<&'static str, T>,
+    what: &str,
+    name: &str,
+) -> Result<T, CompileError> {
     among.get(name).copied().ok_or_else(|| CompileError::new(at, format!("no native {what} is called {name:?}")))
 }

@@ -64,10 +64,10 @@ impl<'a> Path<'a> {
     }
 
     /// The name of the field at the end of the path, or of the field that contains the item there. Empty for the root.
-    pub fn last(&self) -> &str {
+    pub fn last_field_name(&self) -> &str {
         match (self.step, self.parent) {
             (Step::Field(name), _) => name,
-            (_, Some(parent)) => parent.last(),
+            (_, Some(parent)) => parent.last_field_name(),
             (_, None) => "",
         }
     }
@@ -110,6 +110,9 @@ mod tests {
         assert_eq!(first.child("name"), "spec.containers[0].name");
         assert_eq!(root.field("data").key("a.b").text(), "data[a.b]");
         assert_eq!(root.text(), "<nil>");
-        assert_eq!([first.field("ports").index(1).last(), first.last(), root.last()], ["ports", "containers", ""]);
+        assert_eq!(
+            [first.field("ports").index(1).last_field_name(), first.last_field_name(), root.last_field_name()],
+            ["ports", "containers", ""]
+        );
     }
 }

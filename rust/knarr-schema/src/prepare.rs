@@ -2,7 +2,7 @@
 //! reset fields that clients may not set.
 
 use crate::defaults::{eval_condition, parent_of};
-use crate::doc::{PrepareDoc, SubresourceDoc, read, to_value};
+use crate::doc::{PrepareDoc, SubresourceDoc, parse_node_args, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
 use crate::rules::condition::Condition;
@@ -51,7 +51,7 @@ impl Step {
             name: String,
         }
         let what = doc.get("step").and_then(Json::as_str).unwrap_or("");
-        let form: Form = read(at, doc)?;
+        let form: Form = parse_node_args(at, doc)?;
         let path: Vec<Str> = form.path.split('.').map(Str::from).collect();
         let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
         Ok(match what {
@@ -131,7 +131,7 @@ impl Prepare {
         let generation = if self.generation.is_empty() { Value::Null } else { Value::Int(1) };
         set_or_remove(value, &["metadata".into(), "generation".into()], generation);
         self.create.iter().for_each(|step| step.run(value, None));
-        crate::decode::reorder(types, id, value);
+        crate::decode::restore_field_order(types, id, value);
     }
 
     pub fn update(&self, types: &TypeTable, id: TypeId, new: &mut Value, old: &Value, subresource: &Subresource) {
@@ -144,7 +144,7 @@ impl Prepare {
             }
         };
         match self.changes.iter().find(|(name, _)| name == subresource.as_str()) {
-            Some((_, changes)) => keep_all_but(new, old, changes),
+            Some((_, changes)) => revert_all_except(new, old, changes),
             None if self.status => set_or_remove(new, &["status".into()], old.get("status").unwrap_or(&NULL).clone()),
             None => {}
         }
@@ -154,19 +154,19 @@ impl Prepare {
         let changed = *subresource != Subresource::Status
             && self.generation.iter().any(|path| {
                 if path[..] == ["*"] {
-                    return content(new).ne(content(old));
+                    return non_metadata_fields(new).ne(non_metadata_fields(old));
                 }
                 let find = |value: &Value| path.iter().try_fold(value, |v, s| v.get(s)).unwrap_or(&NULL).clone();
                 !semantic_eq(&find(new), &find(old))
             });
         let now = if changed { Value::Int(was.as_i64().unwrap_or(0) + 1) } else { was };
         set_or_remove(new, &["metadata".into(), "generation".into()], now);
-        crate::decode::reorder(types, id, new);
+        crate::decode::restore_field_order(types, id, new);
     }
 }
 
 /// The top-level fields other than apiVersion, kind and metadata.
-fn content(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
+fn non_metadata_fields(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
     let mut fields: Vec<_> = object.as_map().into_iter().flatten().collect();
     fields.retain(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     fields.sort_by_key(|(name, _)| *name);
@@ -178,7 +178,7 @@ fn reset_status(types: &TypeTable, id: TypeId, value: &mut Value) {
     let Some(map) = value.as_map_mut() else { return };
     match types.get(id).field("status") {
         Some(field) if field.always => {
-            map.insert("status", types.zero(field));
+            map.insert("status", types.zero_value(field));
         }
         _ => {
             map.remove("status");
@@ -187,7 +187,7 @@ fn reset_status(types: &TypeTable, id: TypeId, value: &mut Value) {
 }
 
 /// Reverts all fields to their old values, except metadata and the paths in `changes`.
-fn keep_all_but(new: &mut Value, old: &Value, changes: &[Vec<Str>]) {
+fn revert_all_except(new: &mut Value, old: &Value, changes: &[Vec<Str>]) {
     let whole = |key: &str| changes.iter().any(|path| path.len() == 1 && path[0] == key);
     let own = |key: &str| matches!(key, "metadata" | "apiVersion" | "kind") || whole(key);
     // Save the writable nested fields, to set them again after their parents are reverted.

@@ -12,7 +12,7 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, File, Rng, SeededRng};
 use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
-struct Data {
+struct FileData {
     now: Vec<u8>,
     synced: Vec<u8>,
     dirty: BTreeSet<usize>,
@@ -25,7 +25,7 @@ enum DirOp {
 }
 
 struct Inner {
-    data: Vec<Data>,
+    data: Vec<FileData>,
     names: BTreeMap<String, usize>,
     synced_names: BTreeMap<String, usize>,
     pending: Vec<DirOp>,
@@ -59,7 +59,7 @@ struct SimFile {
     name: String,
 }
 
-fn error(operation: &'static str, file: &str, kind: DiskErrorKind) -> DiskError {
+fn disk_error(operation: &'static str, file: &str, kind: DiskErrorKind) -> DiskError {
     DiskError { operation, file: file.to_owned(), kind }
 }
 
@@ -92,10 +92,10 @@ impl SimDisk {
     }
 
     /// Locks the disk for an operation. Fails if this handle's process has ended.
-    fn access(&self, operation: &'static str, name: &str) -> Result<MutexGuard<'_, Inner>, DiskError> {
+    fn lock_for_operation(&self, operation: &'static str, name: &str) -> Result<MutexGuard<'_, Inner>, DiskError> {
         let inner = self.inner.lock();
         let ended = self.incarnation.is_some_and(|incarnation| incarnation != inner.incarnation);
-        if ended { Err(error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(inner) }
+        if ended { Err(disk_error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(inner) }
     }
 
     /// Simulates a killed process: all further disk operations fail, even those of destructors.
@@ -139,7 +139,7 @@ impl SimDisk {
     }
 
     /// Sets the simulated duration of each sync.
-    pub fn slow_down(&self, sync_ms: u64) {
+    pub fn set_sync_ms(&self, sync_ms: u64) {
         self.inner.lock().sync_ms = sync_ms;
     }
 
@@ -157,7 +157,7 @@ impl SimDisk {
 
     /// The number of disk operations so far.
     #[must_use]
-    pub fn operations(&self) -> u64 {
+    pub fn operation_count(&self) -> u64 {
         self.inner.lock().operations
     }
 
@@ -208,7 +208,7 @@ impl SimDisk {
     }
 
     /// Flips one bit on the disk.
-    pub fn flip(&self, name: &str, offset: usize, bit: u8) {
+    pub fn flip_bit(&self, name: &str, offset: usize, bit: u8) {
         let inner = &mut *self.inner.lock();
         let Some(id) = inner.names.get(name) else { return };
         let data = &mut inner.data[*id];
@@ -220,7 +220,7 @@ impl SimDisk {
 
     /// The current bytes of a file.
     #[must_use]
-    pub fn bytes(&self, name: &str) -> Vec<u8> {
+    pub fn file_bytes(&self, name: &str) -> Vec<u8> {
         let inner = self.inner.lock();
         inner.names.get(name).map(|id| inner.data[*id].now.clone()).unwrap_or_default()
     }
@@ -239,15 +239,15 @@ impl SimDisk {
     }
 }
 
-fn finish(inner: &Inner, operation: &'static str, name: &str) -> Result<(), DiskError> {
-    if inner.off { Err(error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(()) }
+fn check_powered_on(inner: &Inner, operation: &'static str, name: &str) -> Result<(), DiskError> {
+    if inner.off { Err(disk_error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(()) }
 }
 
 impl File for SimFile {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let inner = &mut *self.disk.access("write", &self.name)?;
+        let inner = &mut *self.disk.lock_for_operation("write", &self.name)?;
         if inner.full && !inner.off && offset as usize + bytes.len() > inner.data[self.id].now.len() {
-            return Err(error("write", &self.name, DiskErrorKind::Full));
+            return Err(disk_error("write", &self.name, DiskErrorKind::Full));
         }
         if SimDisk::begin_operation(inner) {
             let data = &mut inner.data[self.id];
@@ -260,12 +260,12 @@ impl File for SimFile {
                 data.dirty.extend(start / SECTOR_BYTES..=(end - 1) / SECTOR_BYTES);
             }
         }
-        finish(inner, "write", &self.name)
+        check_powered_on(inner, "write", &self.name)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let inner = self.disk.access("read", &self.name)?;
-        finish(&inner, "read", &self.name)?;
+        let inner = self.disk.lock_for_operation("read", &self.name)?;
+        check_powered_on(&inner, "read", &self.name)?;
         let now = &inner.data[self.id].now;
         let rest = now.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(into.len());
@@ -274,10 +274,10 @@ impl File for SimFile {
     }
 
     fn sync_data(&mut self) -> Result<(), DiskError> {
-        let inner = &mut *self.disk.access("sync", &self.name)?;
+        let inner = &mut *self.disk.lock_for_operation("sync", &self.name)?;
         // A sync that is interrupted by a power loss makes nothing durable.
         SimDisk::begin_operation(inner);
-        finish(inner, "sync", &self.name)?;
+        check_powered_on(inner, "sync", &self.name)?;
         inner.spent_ms += inner.sync_ms;
         if !inner.lying_sync {
             let data = &mut inner.data[self.id];
@@ -293,73 +293,73 @@ impl File for SimFile {
     }
 
     fn len(&self) -> Result<u64, DiskError> {
-        Ok(self.disk.access("measure", &self.name)?.data[self.id].now.len() as u64)
+        Ok(self.disk.lock_for_operation("measure", &self.name)?.data[self.id].now.len() as u64)
     }
 }
 
 impl Disk for SimDisk {
     fn create(&self, name: &str, size: u64) -> Result<Box<dyn File>, DiskError> {
-        let inner = &mut *self.access("create", name)?;
+        let inner = &mut *self.lock_for_operation("create", name)?;
         if inner.names.contains_key(name) {
-            return Err(error("create", name, DiskErrorKind::Exists));
+            return Err(disk_error("create", name, DiskErrorKind::Exists));
         }
         let id = inner.data.len();
         if inner.full && !inner.off && size > 0 {
             // Leave a partial file behind, as a full disk would.
             let part = vec![0; inner.rng.below(size) as usize];
-            inner.data.push(Data { now: part, synced: Vec::new(), dirty: BTreeSet::new() });
+            inner.data.push(FileData { now: part, synced: Vec::new(), dirty: BTreeSet::new() });
             inner.names.insert(name.to_owned(), id);
             inner.pending.push(DirOp::Link(name.to_owned(), id));
-            return Err(error("create", name, DiskErrorKind::Full));
+            return Err(disk_error("create", name, DiskErrorKind::Full));
         }
         if SimDisk::begin_operation(inner) {
             // If power is lost during this, the file exists, but its zeros may not.
             let whole = vec![0; size as usize];
             let synced = if inner.off { whole[..inner.rng.below(size + 1) as usize].to_vec() } else { whole.clone() };
-            inner.data.push(Data { now: whole, synced, dirty: BTreeSet::new() });
+            inner.data.push(FileData { now: whole, synced, dirty: BTreeSet::new() });
             inner.names.insert(name.to_owned(), id);
             inner.pending.push(DirOp::Link(name.to_owned(), id));
         }
-        finish(inner, "create", name)?;
+        check_powered_on(inner, "create", name)?;
         Ok(Box::new(SimFile { disk: self.clone(), id, name: name.to_owned() }))
     }
 
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError> {
-        let inner = self.access("open", name)?;
-        finish(&inner, "open", name)?;
-        let id = *inner.names.get(name).ok_or_else(|| error("open", name, DiskErrorKind::NotFound))?;
+        let inner = self.lock_for_operation("open", name)?;
+        check_powered_on(&inner, "open", name)?;
+        let id = *inner.names.get(name).ok_or_else(|| disk_error("open", name, DiskErrorKind::NotFound))?;
         Ok(Box::new(SimFile { disk: self.clone(), id, name: name.to_owned() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let inner = &mut *self.access("rename", from)?;
+        let inner = &mut *self.lock_for_operation("rename", from)?;
         if SimDisk::begin_operation(inner) {
-            let id = inner.names.remove(from).ok_or_else(|| error("rename", from, DiskErrorKind::NotFound))?;
+            let id = inner.names.remove(from).ok_or_else(|| disk_error("rename", from, DiskErrorKind::NotFound))?;
             inner.names.insert(to.to_owned(), id);
             inner.pending.push(DirOp::Rename(from.to_owned(), to.to_owned()));
         }
-        finish(inner, "rename", from)
+        check_powered_on(inner, "rename", from)
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let inner = &mut *self.access("remove", name)?;
+        let inner = &mut *self.lock_for_operation("remove", name)?;
         if SimDisk::begin_operation(inner) {
-            inner.names.remove(name).ok_or_else(|| error("remove", name, DiskErrorKind::NotFound))?;
+            inner.names.remove(name).ok_or_else(|| disk_error("remove", name, DiskErrorKind::NotFound))?;
             inner.pending.push(DirOp::Unlink(name.to_owned()));
         }
-        finish(inner, "remove", name)
+        check_powered_on(inner, "remove", name)
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let inner = self.access("list", "")?;
-        finish(&inner, "list", "")?;
+        let inner = self.lock_for_operation("list", "")?;
+        check_powered_on(&inner, "list", "")?;
         Ok(inner.names.keys().cloned().collect())
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        let inner = &mut *self.access("sync", "")?;
+        let inner = &mut *self.lock_for_operation("sync", "")?;
         SimDisk::begin_operation(inner);
-        finish(inner, "sync", "")?;
+        check_powered_on(inner, "sync", "")?;
         inner.synced_names = inner.names.clone();
         inner.pending.clear();
         Ok(())

@@ -14,4 +14,4 @@ mod world;
 pub use disk::SimDisk;
 pub use group::{GroupBug, GroupReport, run_fail_over, run_group, run_group_verbose};
 pub use model::Model;
-pub use world::{Bug, Report, run, run_losing_power_at, run_with};
+pub use world::{Bug, Report, run, run_losing_power_at, run_with_bug};

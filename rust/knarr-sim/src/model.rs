@@ -43,7 +43,7 @@ impl Model {
 
     /// One key as of a revision.
     #[must_use]
-    pub fn value(&self, key: &[u8], at: Revision) -> Option<&Bytes> {
+    pub fn value_at(&self, key: &[u8], at: Revision) -> Option<&Bytes> {
         let until = self.revisions.get(..at.0.saturating_sub(1) as usize).unwrap_or(&self.revisions);
         let (_, value) = until.iter().rev().flatten().find(|(changed, _)| changed == key)?;
         value.as_ref()
@@ -51,7 +51,7 @@ impl Model {
 
     /// All keys as of a revision.
     #[must_use]
-    pub fn at(&self, revision: Revision) -> BTreeMap<Bytes, Bytes> {
+    pub fn state_at(&self, revision: Revision) -> BTreeMap<Bytes, Bytes> {
         let mut state = BTreeMap::new();
         for (key, value) in self.revisions.iter().take(revision.0.saturating_sub(1) as usize).flatten() {
             match value {

@@ -9,7 +9,7 @@ use knarr_base::rng::mix;
 use knarr_base::{Disk, DiskErrorKind, Revision, Rng, SeededRng};
 use knarr_raft::{LogOptions, Snapshot, SnapshotWriter};
 use knarr_replica::{FatalError, OpenError, Options, Replica};
-use knarr_store::{Command, KeySpace, Machine, Op, Pin, Txn, encode_command};
+use knarr_store::{Command, KeySpace, Machine, Op, SnapshotPin, Txn, encode_command};
 
 use crate::disk::SimDisk;
 use crate::invariants::{acknowledged, damage, history, reads};
@@ -43,7 +43,7 @@ pub struct Report {
 /// A running store.
 struct Process {
     replica: Replica<()>,
-    snapshot: Option<(Snapshot, Pin)>,
+    snapshot: Option<(Snapshot, SnapshotPin)>,
 }
 
 struct World {
@@ -58,12 +58,12 @@ struct World {
 }
 
 /// Why a simulated process stopped early.
-enum Stop {
+enum StopReason {
     PowerLost,
     Broken(String),
 }
 
-impl From<String> for Stop {
+impl From<String> for StopReason {
     fn from(words: String) -> Self {
         Self::Broken(words)
     }
@@ -71,11 +71,11 @@ impl From<String> for Stop {
 
 /// Simulates `seed`. Errors: an invariant is violated; the message says which.
 pub fn run(seed: u64) -> Result<Report, String> {
-    run_with(seed, Bug::None)
+    run_with_bug(seed, Bug::None)
 }
 
 /// Like [`run`], with a reintroduced bug.
-pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
+pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
     let mut world = World::new(seed, bug);
     let lives = 3 + world.rng.below(6);
     for life in 0..lives {
@@ -88,7 +88,7 @@ pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
         }
         match world.run_process() {
             Ok(()) => world.disk.cancel_failure(),
-            Err(Stop::PowerLost) => {
+            Err(StopReason::PowerLost) => {
                 if life + 1 == lives {
                     return Err(format!("seed {seed}: no power loss was planned, but it does not serve"));
                 }
@@ -96,15 +96,15 @@ pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
                 // Sometimes kill only the process. Unsynced data then survives, but may be lost later.
                 if world.rng.chance(0.2) { world.disk.restart_process() } else { world.disk.power_cycle() }
             }
-            Err(Stop::Broken(words)) => return Err(format!("seed {seed}, life {life}: {words}")),
+            Err(StopReason::Broken(words)) => return Err(format!("seed {seed}, life {life}: {words}")),
         }
         if world.rng.chance(0.3) {
-            world.flip().map_err(|words| format!("seed {seed}, after life {life}: {words}"))?;
+            world.check_bit_flip_detected().map_err(|words| format!("seed {seed}, after life {life}: {words}"))?;
         }
     }
     world.report.revisions = world.model.revision().0;
     world.report.next_random = world.rng.next_u64();
-    world.add_to_trace(world.disk.operations());
+    world.add_to_trace(world.disk.operation_count());
     Ok(world.report)
 }
 
@@ -120,9 +120,11 @@ pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, Strin
         match (world.run_process(), after) {
             (Ok(()), Some(_)) if life == 0 => return Ok(false),
             (Ok(()), _) => world.disk.cancel_failure(),
-            (Err(Stop::PowerLost), Some(_)) => world.disk.power_cycle(),
-            (Err(Stop::PowerLost), None) => return Err(format!("seed {seed}, {at}, {again}: it does not serve")),
-            (Err(Stop::Broken(words)), _) => return Err(format!("seed {seed}, {at}, {again}, life {life}: {words}")),
+            (Err(StopReason::PowerLost), Some(_)) => world.disk.power_cycle(),
+            (Err(StopReason::PowerLost), None) => return Err(format!("seed {seed}, {at}, {again}: it does not serve")),
+            (Err(StopReason::Broken(words)), _) => {
+                return Err(format!("seed {seed}, {at}, {again}, life {life}: {words}"));
+            }
         }
     }
     Ok(true)
@@ -149,19 +151,19 @@ impl World {
     }
 
     /// Runs one process: opens the store, checks it, and writes for a while.
-    fn run_process(&mut self) -> Result<(), Stop> {
+    fn run_process(&mut self) -> Result<(), StopReason> {
         let mut up = self.open().map_err(stop_for_open_error)?;
         let machine = up.replica.machine().clone();
         let recovered = machine.revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
         self.model.truncate(recovered);
         self.model.acknowledged = recovered; // it was returned to a client, so from now on it must stay
-        self.check(&machine)?;
+        self.check_against_model(&machine)?;
         self.add_to_trace(recovered.0);
         for _ in 0..5 + self.rng.below(40) {
             self.step(&mut up)?;
         }
-        self.check(&machine)
+        self.check_against_model(&machine)
     }
 
     fn open(&mut self) -> Result<Process, OpenError> {
@@ -170,7 +172,7 @@ impl World {
         Ok(Process { replica: Replica::open(disk, self.options.clone(), rng)?, snapshot: None })
     }
 
-    fn check(&mut self, machine: &Machine) -> Result<(), Stop> {
+    fn check_against_model(&mut self, machine: &Machine) -> Result<(), StopReason> {
         let (compacted, revision) = (machine.compacted(KeySpace::Cluster), machine.revision(KeySpace::Cluster));
         let oldest = Revision(compacted.0.max(1));
         for at in [revision, oldest, Revision(oldest.0 + self.rng.below(revision.0 - oldest.0 + 1))] {
@@ -179,21 +181,21 @@ impl World {
         let from = compacted.next();
         let changes = machine.history(KeySpace::Cluster, from).map_err(|error| error.to_string())?;
         history::check(&self.model, from, &changes)?;
-        if machine.digest() != machine.audit() {
-            return Err(Stop::Broken("the digest does not match the index".to_owned()));
+        if machine.digest() != machine.recompute_digest() {
+            return Err(StopReason::Broken("the digest does not match the index".to_owned()));
         }
         self.add_to_trace(machine.digest());
         Ok(())
     }
 
-    fn step(&mut self, up: &mut Process) -> Result<(), Stop> {
+    fn step(&mut self, up: &mut Process) -> Result<(), StopReason> {
         let machine = up.replica.machine().clone();
         let mut proposed = 0;
         for _ in 0..1 + self.rng.below(8) {
             let command = self.random_command(&machine);
             let encoded = encode_command(&command).map_err(|error| error.to_string())?;
             if up.replica.submit(encoded, Some(())) {
-                return Err(Stop::Broken("some kilobytes are too much for one sync".to_owned()));
+                return Err(StopReason::Broken("some kilobytes are too much for one sync".to_owned()));
             }
             proposed += 1;
         }
@@ -202,11 +204,11 @@ impl World {
         }
         let output = up.replica.process_ready(&mut NullNet).map_err(stop_for_fatal_error)?;
         if output.answers.len() != proposed || output.answers.iter().any(|(_, answer)| answer.is_err()) {
-            return Err(Stop::Broken("a store that leads itself does not answer, or refuses".to_owned()));
+            return Err(StopReason::Broken("a store that leads itself does not answer, or refuses".to_owned()));
         }
         self.model.acknowledged = self.model.revision();
         if machine.revision(KeySpace::Cluster) != self.model.revision() {
-            return Err(Stop::Broken("the store is at another revision than its writers".to_owned()));
+            return Err(StopReason::Broken("the store is at another revision than its writers".to_owned()));
         }
         match self.rng.below(8) {
             0 => {
@@ -215,14 +217,14 @@ impl World {
             }
             1 => up.replica.group().spare_segment_job()().map_err(|error| stop_for_disk_error(&error))?,
             2 if up.snapshot.is_none() => up.snapshot = up.replica.begin_snapshot(true),
-            3 => self.snapshot(up)?,
+            3 => self.write_snapshot(up)?,
             _ => {}
         }
         Ok(())
     }
 
     /// Writes the snapshot that was started some steps ago.
-    fn snapshot(&mut self, up: &mut Process) -> Result<(), Stop> {
+    fn write_snapshot(&mut self, up: &mut Process) -> Result<(), StopReason> {
         let Some((snapshot, pin)) = up.snapshot.take() else { return Ok(()) };
         let mut writer = SnapshotWriter::new(&self.disk, &snapshot).map_err(|error| stop_for_disk_error(&error))?;
         up.replica
@@ -242,7 +244,7 @@ impl World {
             let (low, high) = (machine.compacted(space).0, machine.revision(space).0);
             return Command::Compact { space, revision: Revision(low + self.rng.below(high - low + 1)) };
         }
-        let before = self.model.at(self.model.revision());
+        let before = self.model.state_at(self.model.revision());
         let mut then = Vec::new();
         let mut effects: Vec<Effect> = Vec::new();
         for _ in 0..1 + self.rng.below(3) {
@@ -277,7 +279,7 @@ impl World {
 
     /// Flips a bit in log or snapshot: the store must refuse to start, and name the file. After flipping it back,
     /// nothing has changed.
-    fn flip(&mut self) -> Result<(), String> {
+    fn check_bit_flip_detected(&mut self) -> Result<(), String> {
         // First let it start once, so that torn data is cleared and everything on the disk is synced.
         self.disk.cancel_failure();
         let Ok(up) = self.open() else { return Err("it does not come up with its power on".to_owned()) };
@@ -291,36 +293,36 @@ impl World {
         let targets: Vec<String> =
             names.into_iter().filter(|name| name.starts_with("log-") || Some(name) == newest.as_ref()).collect();
         let file = targets[self.rng.below(targets.len() as u64) as usize].clone();
-        let bytes = self.disk.bytes(&file);
+        let bytes = self.disk.file_bytes(&file);
         let (offset, bit) = (self.rng.below(bytes.len() as u64), self.rng.below(8) as u8);
-        self.disk.flip(&file, offset as usize, bit);
+        self.disk.flip_bit(&file, offset as usize, bit);
         let refused = match self.open() {
             Ok(_) => None,
             Err(OpenError::Log(error)) => Some(error),
             Err(error) => return Err(format!("a bit is flipped in {file}, it says: {error}")),
         };
         damage::check(refused.as_ref(), &file, offset / 512 * 512, file.starts_with("log-"))?;
-        self.disk.flip(&file, offset as usize, bit);
+        self.disk.flip_bit(&file, offset as usize, bit);
         self.report.flips += 1;
         self.add_to_trace(offset);
         Ok(())
     }
 }
 
-fn stop_for_disk_error(error: &knarr_base::DiskError) -> Stop {
-    if error.kind == DiskErrorKind::PowerLost { Stop::PowerLost } else { Stop::Broken(error.to_string()) }
+fn stop_for_disk_error(error: &knarr_base::DiskError) -> StopReason {
+    if error.kind == DiskErrorKind::PowerLost { StopReason::PowerLost } else { StopReason::Broken(error.to_string()) }
 }
 
-fn stop_for_fatal_error(fatal: FatalError) -> Stop {
+fn stop_for_fatal_error(fatal: FatalError) -> StopReason {
     match fatal {
         FatalError::Disk(error) => stop_for_disk_error(&error.0),
-        other => Stop::Broken(other.to_string()),
+        other => StopReason::Broken(other.to_string()),
     }
 }
 
-fn stop_for_open_error(error: OpenError) -> Stop {
+fn stop_for_open_error(error: OpenError) -> StopReason {
     match error {
         OpenError::Log(knarr_raft::OpenError::Disk(error)) => stop_for_disk_error(&error),
-        other => Stop::Broken(other.to_string()),
+        other => StopReason::Broken(other.to_string()),
     }
 }

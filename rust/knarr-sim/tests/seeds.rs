@@ -1,7 +1,7 @@
 //! Simulates thousands of single stores, some with a power loss at every possible point. Repeats the seeds of former
 //! bugs, reintroduces known bugs, and checks that runs are deterministic.
 
-use knarr_sim::{Bug, run, run_losing_power_at, run_with};
+use knarr_sim::{Bug, run, run_losing_power_at, run_with_bug};
 
 #[test]
 fn nothing_acknowledged_is_lost_in_thousands_of_lives() {
@@ -60,7 +60,7 @@ fn a_seed_gives_the_same_life_twice() {
 fn known_bugs_are_found_again() {
     for bug in [Bug::LyingSync, Bug::EarlyAnswer] {
         let found = (0..100)
-            .filter(|seed| std::panic::catch_unwind(|| run_with(*seed, bug)).is_ok_and(|end| end.is_err()))
+            .filter(|seed| std::panic::catch_unwind(|| run_with_bug(*seed, bug)).is_ok_and(|end| end.is_err()))
             .count();
         assert!(found > 20, "{bug:?} was found in {found} of 100 lives");
     }

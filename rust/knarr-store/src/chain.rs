@@ -29,13 +29,13 @@ use crate::types::Record;
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
 /// A middle part that is shorter than this is not compressed: zstd would take microseconds to save a few bytes.
-const PLAIN_MIDDLE_MAX: usize = 256;
+const UNCOMPRESSED_MIDDLE_BYTES_MAX: usize = 256;
 /// A run of differing bytes ends after this many equal bytes; skipping fewer would cost more than repeating them.
 const RUN_GAP: usize = 4;
 /// If the runs take more bytes than this, zstd is used instead.
 const RUNS_BYTES_MAX: usize = 96;
 /// zstd's fastest regular level: some 10 us for 2 kB.
-const LEVEL: i32 = 1;
+const ZSTD_LEVEL: i32 = 1;
 
 /// The newest version and the earlier ones.
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl Version {
     }
 
     /// The heap bytes that this version adds to its key space's usage.
-    pub fn bytes(&self) -> usize {
+    pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Live(record) => RECORD_BYTES + record.value.len(),
             Self::Deleted(_) => 16,
@@ -160,7 +160,7 @@ impl Chain {
     }
 
     /// The position of the version that is visible at `at`: `older().len()` is the head.
-    fn position(&self, at: Revision) -> Option<usize> {
+    fn index_at(&self, at: Revision) -> Option<usize> {
         if self.head.revision() <= at {
             return Some(self.older().len());
         }
@@ -169,17 +169,17 @@ impl Chain {
 
     /// The revision of the last change up to `at`.
     pub fn last_change_until(&self, at: Revision) -> Option<Revision> {
-        self.position(at).map(|index| self.version(index).revision())
+        self.index_at(at).map(|index| self.version(index).revision())
     }
 
     /// The record at `at`, decoded if it is packed.
-    pub fn at(&self, at: Revision) -> Option<Arc<Record>> {
-        self.record(self.position(at)?)
+    pub fn record_at(&self, at: Revision) -> Option<Arc<Record>> {
+        self.record(self.index_at(at)?)
     }
 
     /// The records before and after the change at `revision`.
-    pub fn change(&self, revision: Revision) -> (Option<Arc<Record>>, Option<Arc<Record>>) {
-        let Some(index) = self.position(revision) else { return (None, None) };
+    pub fn records_around(&self, revision: Revision) -> (Option<Arc<Record>>, Option<Arc<Record>>) {
+        let Some(index) = self.index_at(revision) else { return (None, None) };
         let previous = index.checked_sub(1).and_then(|index| self.record(index));
         (previous, self.record(index))
     }
@@ -232,7 +232,7 @@ impl Chain {
     /// The inputs of [`pack`] for the version that was replaced at `revision`: the version and its successor's value.
     /// None if it is packed already.
     pub fn pack_inputs(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
-        let index = self.position(revision)?.checked_sub(1)?;
+        let index = self.index_at(revision)?.checked_sub(1)?;
         let Version::Live(record) = self.version(index) else { return None };
         let next = self.version(index + 1);
         let newer = match next {
@@ -245,15 +245,15 @@ impl Chain {
     }
 
     /// Replaces `record` by its packed form, if it is still there. Returns the sizes before and after.
-    pub fn replace(&mut self, record: &Arc<Record>, packed: PackedVersion) -> Option<(usize, usize)> {
+    pub fn replace_with_packed(&mut self, record: &Arc<Record>, packed: PackedVersion) -> Option<(usize, usize)> {
         let version = self
             .older
             .as_mut()?
             .iter_mut()
             .find(|version| matches!(version, Version::Live(it) if Arc::ptr_eq(it, record)))?;
-        let before = version.bytes();
+        let before = version.heap_bytes();
         *version = Version::Packed(Arc::new(packed));
-        Some((before, version.bytes()))
+        Some((before, version.heap_bytes()))
     }
 }
 
@@ -265,8 +265,11 @@ pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option
     let suffix = common_prefix_len(value[prefix..].iter().rev(), newer_value[prefix..].iter().rev());
     let middle = &value[prefix..value.len() - suffix];
     let runs = encode_runs(middle, &newer_value[prefix..newer_value.len() - suffix]);
-    let packed =
-        if runs.is_none() && middle.len() > PLAIN_MIDDLE_MAX { zstd.compress(middle, newer_value) } else { None };
+    let packed = if runs.is_none() && middle.len() > UNCOMPRESSED_MIDDLE_BYTES_MAX {
+        zstd.compress(middle, newer_value)
+    } else {
+        None
+    };
     PackedVersion {
         create_revision: record.create_revision,
         mod_revision: record.mod_revision,
@@ -330,7 +333,7 @@ pub(crate) struct Compressor<'a>(CCtx<'a>);
 impl<'a> Compressor<'a> {
     pub fn new() -> Self {
         let mut context = CCtx::create();
-        let level = context.set_parameter(CParameter::CompressionLevel(LEVEL));
+        let level = context.set_parameter(CParameter::CompressionLevel(ZSTD_LEVEL));
         debug_assert!(level.is_ok(), "zstd knows its own level");
         Self(context)
     }

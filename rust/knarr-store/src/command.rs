@@ -138,7 +138,7 @@ fn encode_txn(out: &mut Vec<u8>, txn: &Txn) {
             Compare::Unchanged { from, since, .. } => (6, from, &Cmp::Equal, since.0),
             Compare::CounterFits { key, add, .. } => (7, key, &Cmp::Equal, zigzag_encode(*add)),
         };
-        out.extend([kind, cmp_number(*op)]);
+        out.extend([kind, encode_cmp(*op)]);
         put_bytes(out, key);
         match compare {
             Compare::Value { value, .. } => put_bytes(out, value),
@@ -197,7 +197,7 @@ fn zigzag_decode(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
-fn cmp_number(cmp: Cmp) -> u8 {
+fn encode_cmp(cmp: Cmp) -> u8 {
     match cmp {
         Cmp::Equal => 0,
         Cmp::Greater => 1,
@@ -230,7 +230,7 @@ fn decode_command(bytes: Bytes) -> Result<Command, Malformed> {
 
 fn decode_txn(reader: &mut Reader) -> Result<Txn, Malformed> {
     let space = KeySpace::from_number(reader.byte()?).ok_or(Malformed("key space"))?;
-    let count = reader.count()?;
+    let count = reader.read_count()?;
     let mut compare = Vec::with_capacity(count);
     for _ in 0..count {
         let kind = reader.byte()?;
@@ -260,7 +260,7 @@ fn decode_txn(reader: &mut Reader) -> Result<Txn, Malformed> {
 }
 
 fn decode_ops(reader: &mut Reader) -> Result<Vec<Op>, Malformed> {
-    let count = reader.count()?;
+    let count = reader.read_count()?;
     let mut ops = Vec::with_capacity(count);
     for _ in 0..count {
         let kind = reader.byte()?;
@@ -341,7 +341,7 @@ pub(crate) fn decode_batch(data: Bytes) -> Result<DecodedBatch, Malformed> {
     if reader.byte()? != VERSION {
         return Err(Malformed("entry: unknown version"));
     }
-    let (member, incarnation, floor) = (MemberId(reader.varint()?), reader.counter()?, reader.varint()?);
+    let (member, incarnation, floor) = (MemberId(reader.varint()?), reader.read_counter()?, reader.varint()?);
     let mut commands = Vec::new();
     while !reader.is_empty() {
         let sequence = reader.varint()?;

@@ -23,8 +23,8 @@ pub use machine::{CommandOutcome, Lessor, Machine, ProposalResult, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};
 pub use mirror::MirroredChange;
-pub use quota::{Bounds, live_bytes};
-pub use snapshot::{JobRunner, Pin, run_sequentially};
+pub use quota::{StoreLimits, live_bytes};
+pub use snapshot::{JobRunner, SnapshotPin, run_sequentially};
 pub use space::counter_value;
 pub use store::Store;
 pub use types::{

@@ -265,7 +265,7 @@ impl Machine {
         let space = self.space(space).read();
         let Some(at) = at else { return Ok(space.head(key).cloned()) };
         space.check_readable(at)?;
-        Ok(space.index.get(key).and_then(|chain| chain.at(at)))
+        Ok(space.index.get(key).and_then(|chain| chain.record_at(at)))
     }
 
     /// A range at one revision; see [`Store::range`](crate::Store::range).
@@ -314,11 +314,11 @@ impl Machine {
 
     /// All changes from `from` on; see [`Store::history`](crate::Store::history).
     pub fn history(&self, space: KeySpace, from: Revision) -> Result<Vec<Change>, StoreError> {
-        self.history_of(space, (from, Revision(u64::MAX)), b"")
+        self.history_with_prefix(space, (from, Revision(u64::MAX)), b"")
     }
 
     /// Like [`Machine::history`], up to a revision and only for keys that begin with `prefix`.
-    pub fn history_of(
+    pub fn history_with_prefix(
         &self,
         space: KeySpace,
         (from, to): (Revision, Revision),
@@ -332,7 +332,7 @@ impl Machine {
             if next <= guard.compacted {
                 return Err(StoreError::Compacted { requested: from, compacted: guard.compacted });
             }
-            match guard.history((next, to), prefix, RANGE_KEYS_PER_LOCK, &mut found) {
+            match guard.collect_history((next, to), prefix, RANGE_KEYS_PER_LOCK, &mut found) {
                 Some(more) => next = more,
                 None => return Ok(found),
             }
@@ -374,7 +374,7 @@ impl Machine {
                 .collect();
             let mut guard = lock.write();
             for (key, record, packed) in packed {
-                guard.replace(key, record, packed);
+                guard.replace_with_packed(key, record, packed);
             }
             guard.packed = guard.packed.max(end);
         }
@@ -391,7 +391,7 @@ impl Machine {
     /// Recomputes the digest from the index. It differs from [`Machine::digest`] if memory was damaged. This blocks
     /// writers (50 ns a key and 0.1 ns a byte), so it is for tests and rare audits.
     #[must_use]
-    pub fn audit(&self) -> u64 {
+    pub fn recompute_digest(&self) -> u64 {
         let books = self.apply_state.lock();
         self.combine_digests(&books, |space| {
             let live = space.index.iter().filter_map(|(key, chain)| Some(record_hash(key, chain.live()?)));
@@ -402,7 +402,7 @@ impl Machine {
     /// Compares the digest of a space with its current records without blocking anybody: it scans one revision, a few
     /// keys at a time, while writers continue. Returns None if that revision was compacted before the scan ended.
     #[must_use]
-    pub fn audit_concurrently(&self, space: KeySpace) -> Option<bool> {
+    pub fn verify_digest_concurrently(&self, space: KeySpace) -> Option<bool> {
         let (revision, digest) = {
             let guard = self.space(space).read();
             (guard.revision, guard.digest)
@@ -472,7 +472,7 @@ pub struct Lessor {
 
 impl Lessor {
     /// Restarts every lease's full duration. A new leader does this, because its predecessor's keep-alives are lost.
-    pub fn restart(&mut self, leases: &[(u64, i64)], now: knarr_base::Instant) {
+    pub fn reset_deadlines(&mut self, leases: &[(u64, i64)], now: knarr_base::Instant) {
         self.deadlines.clear();
         for (lease, seconds) in leases {
             self.keep_alive(*lease, *seconds, now);
@@ -487,7 +487,7 @@ impl Lessor {
 
     /// The remaining seconds of a lease, None if it is unknown.
     #[must_use]
-    pub fn remaining(&self, lease: u64, now: knarr_base::Instant) -> Option<u64> {
+    pub fn remaining_seconds(&self, lease: u64, now: knarr_base::Instant) -> Option<u64> {
         self.deadlines.get(&lease).map(|deadline| deadline.since(now).as_secs())
     }
 
@@ -497,7 +497,7 @@ impl Lessor {
 
     /// The expired leases, ordered by id; each has to be revoked through the log.
     #[must_use]
-    pub fn expired(&self, now: knarr_base::Instant) -> Vec<u64> {
+    pub fn expired_leases(&self, now: knarr_base::Instant) -> Vec<u64> {
         let mut over: Vec<u64> =
             self.deadlines.iter().filter(|(_, deadline)| **deadline <= now).map(|(lease, _)| *lease).collect();
         over.sort_unstable();

@@ -31,9 +31,9 @@ struct State {
 }
 
 /// Records the group's commits.
-struct Log(Arc<Mutex<State>>);
+struct CommitRecorder(Arc<Mutex<State>>);
 
-impl Sink for Log {
+impl Sink for CommitRecorder {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster {
             self.0.lock().behind.push_back(changes.to_vec());
@@ -48,7 +48,7 @@ impl MemoryMember {
         let standing = Standing { leads: false, alone: false, ..group.standing() };
         let state = State { behind: VecDeque::new(), standing, waiting: Vec::new(), failures: VecDeque::new() };
         let state = Arc::new(Mutex::new(state));
-        group.subscribe(Arc::new(Log(Arc::clone(&state))));
+        group.subscribe(Arc::new(CommitRecorder(Arc::clone(&state))));
         Arc::new(Self { group: Arc::clone(group), own: MemoryStore::new(), state })
     }
 
@@ -62,7 +62,7 @@ impl MemoryMember {
     }
 
     /// Makes the next transaction or barrier fail.
-    pub fn fail(&self, error: StoreError) {
+    pub fn fail_next_request(&self, error: StoreError) {
         self.state.lock().failures.push_back(error);
     }
 

@@ -88,7 +88,7 @@ impl Space {
         self.digest = self.digest.wrapping_add(record_hash(key, &record));
         let head = Version::Live(Arc::new(record));
         self.usage.keys += 1;
-        self.usage.live_bytes += KEY_BYTES + key.len() + head.bytes();
+        self.usage.live_bytes += KEY_BYTES + key.len() + head.heap_bytes();
         self.index.insert(Bytes::copy_from_slice(key), Chain::new(head));
     }
 
@@ -105,7 +105,7 @@ impl Space {
                 Version::Deleted(revision)
             }
         };
-        let key = self.set(key, head, previous.as_ref());
+        let key = self.set_head(key, head, previous.as_ref());
         Some(Change { revision, key, record, previous })
     }
 }

@@ -12,7 +12,7 @@ const HISTORY_BYTES_MIN: usize = 16 << 20;
 
 /// The limits of a store that may change while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct StoreLimits {
     /// The live bytes at which a key space rejects writes that make it larger.
     pub live_bytes_max: usize,
     /// Bytes of superseded versions beyond which history is compacted early.
@@ -21,13 +21,13 @@ pub struct Bounds {
     pub log_bytes_max: u64,
 }
 
-impl Default for Bounds {
+impl Default for StoreLimits {
     fn default() -> Self {
         Self { live_bytes_max: SPACE_BYTES_MAX, history_bytes_max: HISTORY_BYTES_MAX, log_bytes_max: u64::MAX }
     }
 }
 
-impl Bounds {
+impl StoreLimits {
     /// The limits for a store whose caller enforces a quota of `bytes` itself.
     #[must_use]
     pub fn for_quota(bytes: usize) -> Self {
@@ -64,7 +64,7 @@ impl Machine {
     /// The revision up to which to compact if history has more than `bytes_max`: that drops the older half of its
     /// changes. None also while an earlier compaction has not freed its memory yet.
     #[must_use]
-    pub fn early_compaction(&self, space: KeySpace, bytes_max: usize) -> Option<Revision> {
+    pub fn early_compaction_revision(&self, space: KeySpace, bytes_max: usize) -> Option<Revision> {
         let space = self.space(space).read();
         let (oldest, _) = space.changes.front()?;
         let (middle, _) = space.changes.get((space.changes.len() - 1) / 2)?;

@@ -39,7 +39,7 @@ const DELETED: u8 = 0;
 const LIVE: u8 = 1;
 const PACKED: u8 = 2;
 
-const LEFT_OVER: Malformed = Malformed("snapshot: bytes left over");
+const TRAILING_BYTES: Malformed = Malformed("snapshot: bytes left over");
 const MISSING_SUCCESSOR: Malformed = Malformed("snapshot: a packed version without its successor");
 
 /// Calls a function with each number below the first argument, in any order, possibly on several threads at once.
@@ -52,7 +52,7 @@ pub fn run_sequentially(count: usize, work: &(dyn Fn(usize) + Sync)) {
 
 /// A state that is being read as a snapshot. [`Machine::unpin`] ends it.
 #[derive(Debug)]
-pub struct Pin {
+pub struct SnapshotPin {
     /// The last entry that the snapshot contains.
     pub index: LogIndex,
     revisions: Vec<(KeySpace, Revision, Revision)>,
@@ -65,7 +65,7 @@ pub struct Pin {
 impl Machine {
     /// Pins the current state. Only one pin is possible at a time.
     #[must_use]
-    pub fn pin(&self) -> Pin {
+    pub fn pin(&self) -> SnapshotPin {
         let books = self.apply_state.lock();
         let digest = self.combine_digests(&books, |space| space.digest);
         let mut head = vec![HEAD];
@@ -95,11 +95,11 @@ impl Machine {
             }
         }
         put_varint(&mut head, u64::from(books.level));
-        Pin { index: books.applied, revisions, head, digest, packed: books.level >= LEVEL_PACKED }
+        SnapshotPin { index: books.applied, revisions, head, digest, packed: books.level >= LEVEL_PACKED }
     }
 
     /// Allows history to be dropped again.
-    pub fn unpin(&self, pin: Pin) {
+    pub fn unpin(&self, pin: SnapshotPin) {
         for (space, _, _) in pin.revisions {
             self.space(space).write().pinned = None;
         }
@@ -108,20 +108,20 @@ impl Machine {
     /// Reads the pinned state and passes it to `emit`, page by page.
     ///
     /// Errors: those of `emit`, which end it.
-    pub fn write_pages<E>(&self, pin: &Pin, mut emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
+    pub fn write_pages<E>(&self, pin: &SnapshotPin, mut emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
         emit(compress(&pin.head))?;
         for (space, revision, compacted) in &pin.revisions {
             let mut from = Bound::Unbounded;
             let wanted = VersionFilter { at: *revision, compacted: *compacted, packed: pin.packed };
             loop {
-                let (page, last) = self.keys_page(*space, &wanted, from);
+                let (page, last) = self.encode_keys_page(*space, &wanted, from);
                 let Some(last) = last else { break };
                 emit(compress(&page))?;
                 from = Bound::Excluded(last);
             }
             let mut after = (*compacted, 0);
             loop {
-                let (page, last) = self.changes_page(*space, *revision, after);
+                let (page, last) = self.encode_changes_page(*space, *revision, after);
                 let Some(last) = last else { break };
                 emit(compress(&page))?;
                 after = last;
@@ -133,7 +133,12 @@ impl Machine {
     }
 
     /// A page of keys after `from`, and the last key (None: there was none).
-    fn keys_page(&self, space: KeySpace, wanted: &VersionFilter, from: Bound<Bytes>) -> (Vec<u8>, Option<Bytes>) {
+    fn encode_keys_page(
+        &self,
+        space: KeySpace,
+        wanted: &VersionFilter,
+        from: Bound<Bytes>,
+    ) -> (Vec<u8>, Option<Bytes>) {
         let guard = self.space(space).read();
         let mut page = vec![KEYS, space.number()];
         let mut last = None;
@@ -148,7 +153,7 @@ impl Machine {
     }
 
     /// A page of changes after the `after.1`th one of revision `after.0`.
-    fn changes_page(
+    fn encode_changes_page(
         &self,
         space: KeySpace,
         at: Revision,
@@ -185,20 +190,20 @@ impl Machine {
     pub fn restore(pages: &[Bytes], spread: JobRunner) -> Result<Self, Malformed> {
         let contents: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
         spread(pages.len(), &|number| {
-            contents[number].get_or_init(|| unpack(&pages[number]));
+            contents[number].get_or_init(|| unpack_page(&pages[number]));
         });
         let machine = Self::new();
         let mut ended = None;
         for (number, content) in contents.into_iter().enumerate() {
             let content = content.into_inner().ok_or(Malformed("snapshot: a page was left out"))??;
-            if (number == 0) != matches!(content, Content::Head(_)) || ended.is_some() {
+            if (number == 0) != matches!(content, PageContent::Head(_)) || ended.is_some() {
                 return Err(Malformed("snapshot: order of pages"));
             }
             match content {
-                Content::Head(mut reader) => machine.restore_head(&mut reader)?,
-                Content::Keys(keys) => machine.restore_keys(keys),
-                Content::Changes(mut reader) => machine.restore_changes(&mut reader)?,
-                Content::End(digest) => ended = Some(digest),
+                PageContent::Head(mut reader) => machine.restore_head(&mut reader)?,
+                PageContent::Keys(keys) => machine.restore_keys(keys),
+                PageContent::Changes(mut reader) => machine.restore_changes(&mut reader)?,
+                PageContent::End(digest) => ended = Some(digest),
             }
         }
         if ended != Some(machine.digest()) {
@@ -209,24 +214,24 @@ impl Machine {
 
     fn restore_head(&self, reader: &mut Reader) -> Result<(), Malformed> {
         let mut books = self.apply_state.lock();
-        books.applied = LogIndex(reader.counter()?);
+        books.applied = LogIndex(reader.read_counter()?);
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();
-            guard.revision = Revision(reader.counter()?);
-            guard.compacted = Revision(reader.counter()?);
+            guard.revision = Revision(reader.read_counter()?);
+            guard.compacted = Revision(reader.read_counter()?);
             guard.dropped = guard.compacted;
             guard.packed = guard.compacted;
         }
-        for _ in 0..reader.count()? {
+        for _ in 0..reader.read_count()? {
             let id = reader.varint()?;
             let seconds = i64::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: lease"))?;
             books.leases.insert(id, Lease { seconds, keys: BTreeSet::new() });
         }
-        for _ in 0..reader.count()? {
+        for _ in 0..reader.read_count()? {
             let member = MemberId(reader.varint()?);
-            let (incarnation, floor) = (reader.counter()?, reader.varint()?);
+            let (incarnation, floor) = (reader.read_counter()?, reader.varint()?);
             let mut applied = BTreeSet::new();
-            for _ in 0..reader.count()? {
+            for _ in 0..reader.read_count()? {
                 applied.insert(reader.varint()?);
             }
             books.proposers.insert(member, Proposer { incarnation, floor, applied });
@@ -235,10 +240,10 @@ impl Machine {
         if !reader.is_empty() {
             books.level = u32::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: feature level"))?;
         }
-        if reader.is_empty() { Ok(()) } else { Err(LEFT_OVER) }
+        if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 
-    fn restore_keys(&self, keys: Keys) {
+    fn restore_keys(&self, keys: KeysPage) {
         let mut books = self.apply_state.lock();
         let mut guard = self.space(keys.space).write();
         guard.digest = guard.digest.wrapping_add(keys.digest);
@@ -265,20 +270,20 @@ impl Machine {
             space.usage.changes += 1;
             space.usage.history_bytes += CHANGE_BYTES;
         }
-        if reader.is_empty() { Ok(()) } else { Err(LEFT_OVER) }
+        if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 }
 
 /// The contents of a page.
-enum Content {
+enum PageContent {
     Head(Reader),
-    Keys(Keys),
+    Keys(KeysPage),
     Changes(Reader),
     End(u64),
 }
 
 /// A decoded page of keys, with its contribution to the space's usage and digest.
-struct Keys {
+struct KeysPage {
     space: KeySpace,
     chains: Vec<(Bytes, Chain)>,
     leased: Vec<(u64, Bytes)>,
@@ -286,30 +291,30 @@ struct Keys {
     digest: u64,
 }
 
-fn unpack(page: &[u8]) -> Result<Content, Malformed> {
+fn unpack_page(page: &[u8]) -> Result<PageContent, Malformed> {
     let plain = zstd::bulk::decompress(page, PAGE_RESERVED_BYTES_MAX)
         .or_else(|_| zstd::stream::decode_all(page))
         .map_err(|_| Malformed("snapshot page"))?;
     let mut reader = Reader::new(plain.into());
     match reader.byte()? {
-        HEAD => Ok(Content::Head(reader)),
-        KEYS => unpack_keys(&mut reader).map(Content::Keys),
-        CHANGES => Ok(Content::Changes(reader)),
+        HEAD => Ok(PageContent::Head(reader)),
+        KEYS => unpack_keys(&mut reader).map(PageContent::Keys),
+        CHANGES => Ok(PageContent::Changes(reader)),
         END => match (reader.varint()?, reader.is_empty()) {
-            (digest, true) => Ok(Content::End(digest)),
-            _ => Err(LEFT_OVER),
+            (digest, true) => Ok(PageContent::End(digest)),
+            _ => Err(TRAILING_BYTES),
         },
         _ => Err(Malformed("snapshot: kind of page")),
     }
 }
 
-fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
+fn unpack_keys(reader: &mut Reader) -> Result<KeysPage, Malformed> {
     let space = KeySpace::from_number(reader.byte()?).ok_or(Malformed("snapshot: key space"))?;
-    let mut keys = Keys { space, chains: Vec::new(), leased: Vec::new(), usage: Usage::default(), digest: 0 };
+    let mut keys = KeysPage { space, chains: Vec::new(), leased: Vec::new(), usage: Usage::default(), digest: 0 };
     while !reader.is_empty() {
         let key = Bytes::copy_from_slice(reader.slice()?);
         let mut chain: Option<Chain> = None;
-        for _ in 0..reader.count()? {
+        for _ in 0..reader.read_count()? {
             let version = decode_version(reader)?;
             match &mut chain {
                 None => chain = Some(Chain::new(version)),
@@ -317,7 +322,7 @@ fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
                     if version.is_deleted() && matches!(&chain.head, Version::Packed(packed) if packed.delta) {
                         return Err(MISSING_SUCCESSOR);
                     }
-                    keys.usage.history_bytes += if chain.head.is_deleted() { 0 } else { chain.head.bytes() };
+                    keys.usage.history_bytes += if chain.head.is_deleted() { 0 } else { chain.head.heap_bytes() };
                     chain.supersede(version);
                 }
             }
@@ -328,7 +333,7 @@ fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
         }
         if let Some(record) = chain.live() {
             keys.usage.keys += 1;
-            keys.usage.live_bytes += KEY_BYTES + key.len() + chain.head.bytes();
+            keys.usage.live_bytes += KEY_BYTES + key.len() + chain.head.heap_bytes();
             keys.digest = keys.digest.wrapping_add(record_hash(&key, record));
             if record.lease != 0 {
                 keys.leased.push((record.lease, key.clone()));
@@ -393,7 +398,7 @@ fn decode_version(reader: &mut Reader) -> Result<Version, Malformed> {
         DELETED => Ok(Version::Deleted(Revision(reader.varint()?))),
         LIVE => {
             let (create_revision, mod_revision) = (Revision(reader.varint()?), Revision(reader.varint()?));
-            let (version, lease) = (reader.counter()?, reader.varint()?);
+            let (version, lease) = (reader.read_counter()?, reader.varint()?);
             let value = Bytes::copy_from_slice(reader.slice()?);
             Ok(Version::Live(Arc::new(Record { value, create_revision, mod_revision, version, lease })))
         }

@@ -70,7 +70,7 @@ pub(crate) fn record_hash(key: &[u8], record: &Record) -> u64 {
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// The bounds from `from` to `to` as in [`Op`]; None if the range is empty.
-fn bounds<'a>(from: &'a [u8], to: Option<&'a [u8]>) -> Option<Bounds<'a>> {
+fn key_bounds<'a>(from: &'a [u8], to: Option<&'a [u8]>) -> Option<Bounds<'a>> {
     match to {
         None => Some((Bound::Included(from), Bound::Included(from))),
         Some([]) => Some((Bound::Included(from), Bound::Unbounded)),
@@ -114,11 +114,11 @@ impl Space {
     ) -> Option<Bytes> {
         let newest = at == self.revision;
         let mut seen = 0;
-        for (key, chain) in self.index.range::<[u8], _>(bounds(from, to)?) {
+        for (key, chain) in self.index.range::<[u8], _>(key_bounds(from, to)?) {
             if seen >= keys_max {
                 return Some(key.clone());
             }
-            let past = if newest { None } else { chain.at(at) };
+            let past = if newest { None } else { chain.record_at(at) };
             let record = if newest { chain.live() } else { past.as_ref() };
             seen += 1 + record.map_or(0, |record| record.value.len() / (8 << 10));
             let goes_on = record.is_none_or(|record| visit(key, record));
@@ -150,7 +150,7 @@ impl Space {
     pub fn evaluate_at(&self, compare: &Compare, at: Revision) -> bool {
         let record = |key: &Bytes| {
             let chain = self.index.get(key)?;
-            if at == self.revision { chain.live().cloned() } else { chain.at(at) }
+            if at == self.revision { chain.live().cloned() } else { chain.record_at(at) }
         };
         let ordered = |key: &Bytes, op: Cmp, wanted: u64, of: fn(&Record) -> u64| {
             let found = record(key).map_or(0, |record| of(&record));
@@ -178,7 +178,7 @@ impl Space {
     /// until its deletion is compacted, so from the compacted revision on the versions in the index are sufficient. The
     /// log decides what is compacted, so all members agree.
     fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
-        let Some(range) = bounds(from, Some(to)) else { return true };
+        let Some(range) = key_bounds(from, Some(to)) else { return true };
         let settled = |chain: &Chain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
         since >= self.compacted && self.index.range::<[u8], _>(range).all(|(_, chain)| settled(chain))
     }
@@ -246,13 +246,13 @@ impl Space {
             version: previous.as_ref().map_or(0, |previous| previous.version) + 1,
             lease,
         });
-        let key = self.set(key, Version::Live(record.clone()), previous.as_ref());
+        let key = self.set_head(key, Version::Live(record.clone()), previous.as_ref());
         self.digest = self.digest.wrapping_add(record_hash(&key, &record));
         Change { revision, key, record: Some(record), previous }
     }
 
     fn delete(&mut self, from: &[u8], to: Option<&[u8]>, revision: Revision) -> Vec<Change> {
-        let Some(range) = bounds(from, to) else { return Vec::new() };
+        let Some(range) = key_bounds(from, to) else { return Vec::new() };
         let live: Vec<(Bytes, Arc<Record>)> = self
             .index
             .range::<[u8], _>(range)
@@ -260,7 +260,7 @@ impl Space {
             .collect();
         live.into_iter()
             .map(|(key, previous)| {
-                let key = self.set(&key, Version::Deleted(revision), Some(&previous));
+                let key = self.set_head(&key, Version::Deleted(revision), Some(&previous));
                 Change { revision, key, record: None, previous: Some(previous) }
             })
             .collect()
@@ -268,15 +268,15 @@ impl Space {
 
     /// Makes `head` the newest version of `key`, and updates the usage and the list of changes. Returns the index's own
     /// copy of the key.
-    pub fn set(&mut self, key: &Bytes, head: Version, previous: Option<&Arc<Record>>) -> Bytes {
+    pub fn set_head(&mut self, key: &Bytes, head: Version, previous: Option<&Arc<Record>>) -> Bytes {
         let revision = head.revision();
-        let head_bytes = head.bytes();
+        let head_bytes = head.heap_bytes();
         let now_live = !head.is_deleted();
         if let Some(previous) = previous {
             self.digest = self.digest.wrapping_sub(record_hash(key, previous));
             self.usage.keys -= 1;
-            self.usage.live_bytes -= KEY_BYTES + key.len() + Version::Live(previous.clone()).bytes();
-            self.usage.history_bytes += Version::Live(previous.clone()).bytes();
+            self.usage.live_bytes -= KEY_BYTES + key.len() + Version::Live(previous.clone()).heap_bytes();
+            self.usage.history_bytes += Version::Live(previous.clone()).heap_bytes();
         }
         if now_live {
             self.usage.keys += 1;
@@ -315,22 +315,25 @@ impl Space {
             self.changes.pop_front();
             self.usage.changes -= 1;
             self.usage.history_bytes -= CHANGE_BYTES;
-            self.trim(&key, revision);
+            self.drop_old_versions(&key, revision);
         }
         true
     }
 
     /// Drops the versions of `key` that were replaced at `revision` or before, and the key itself if it has been
     /// deleted since then.
-    fn trim(&mut self, key: &Bytes, revision: Revision) {
+    fn drop_old_versions(&mut self, key: &Bytes, revision: Revision) {
         let Some(chain) = self.index.get_mut(key) else { return };
         let superseded =
             (0..chain.older().len()).take_while(|index| chain.version(index + 1).revision() <= revision).count();
         if superseded > 0
             && let Some(older) = &mut chain.older
         {
-            let freed: usize =
-                older.drain(..superseded).filter(|version| !version.is_deleted()).map(|version| version.bytes()).sum();
+            let freed: usize = older
+                .drain(..superseded)
+                .filter(|version| !version.is_deleted())
+                .map(|version| version.heap_bytes())
+                .sum();
             self.usage.history_bytes -= freed;
             if older.is_empty() {
                 chain.older = None;
@@ -355,8 +358,10 @@ impl Space {
     }
 
     /// Replaces a version by its packed form.
-    pub fn replace(&mut self, key: &[u8], record: &Arc<Record>, packed: PackedVersion) {
-        if let Some((before, after)) = self.index.get_mut(key).and_then(|chain| chain.replace(record, packed)) {
+    pub fn replace_with_packed(&mut self, key: &[u8], record: &Arc<Record>, packed: PackedVersion) {
+        if let Some((before, after)) =
+            self.index.get_mut(key).and_then(|chain| chain.replace_with_packed(record, packed))
+        {
             self.usage.history_bytes = self.usage.history_bytes - before + after;
         }
     }
@@ -364,7 +369,7 @@ impl Space {
     /// Adds to `found` the changes of keys that begin with `prefix`, from revision `from` up to `to`, whole revisions
     /// only. Stops after about `count` matches, or many times as many skipped changes. Returns the revision to continue
     /// from, None at the end.
-    pub fn history(
+    pub fn collect_history(
         &self,
         (from, to): (Revision, Revision),
         prefix: &[u8],
@@ -385,7 +390,7 @@ impl Space {
             }
             left -= SKIPS_PER_READ as isize;
             let Some(chain) = self.index.get(key) else { continue };
-            let (previous, record) = chain.change(*revision);
+            let (previous, record) = chain.records_around(*revision);
             found.push(Change { revision: *revision, key: key.clone(), record, previous });
         }
         None

@@ -122,6 +122,6 @@ pub trait Store: Send + Sync {
         revisions: (Revision, Revision),
         prefix: &[u8],
     ) -> Result<Vec<Change>, StoreError> {
-        self.machine().history_of(space, revisions, prefix)
+        self.machine().history_with_prefix(space, revisions, prefix)
     }
 }

@@ -60,19 +60,19 @@ impl Reader {
     }
 
     /// Reads an index, revision, version or incarnation. It must be below 2^62, so that increments cannot overflow.
-    pub fn counter(&mut self) -> Result<u64, Malformed> {
+    pub fn read_counter(&mut self) -> Result<u64, Malformed> {
         Some(self.varint()?).filter(|number| *number < 1 << 62).ok_or(Malformed("counter"))
     }
 
     /// A count of items with at least one byte each. It never exceeds the remaining bytes, so it is safe as the size of
     /// a vector.
-    pub fn count(&mut self) -> Result<usize, Malformed> {
+    pub fn read_count(&mut self) -> Result<usize, Malformed> {
         let count = self.varint()?;
         usize::try_from(count).ok().filter(|count| *count <= self.bytes.len() - self.at).ok_or(Malformed("count"))
     }
 
     pub fn bytes(&mut self) -> Result<Bytes, Malformed> {
-        let length = self.count()?;
+        let length = self.read_count()?;
         let slice = self.bytes.slice(self.at..self.at + length);
         self.at += length;
         Ok(slice)
@@ -80,7 +80,7 @@ impl Reader {
 
     /// Like [`Reader::bytes`], but borrowed, for callers that copy the bytes.
     pub fn slice(&mut self) -> Result<&[u8], Malformed> {
-        let length = self.count()?;
+        let length = self.read_count()?;
         self.at += length;
         Ok(&self.bytes[self.at - length..self.at])
     }
@@ -101,7 +101,7 @@ mod tests {
         }
         assert!(Reader::new(Bytes::from_static(&[0xff; 10])).varint().is_err());
         assert!(Reader::new(Bytes::from_static(&[5, 1, 2])).bytes().is_err());
-        assert!(Reader::new(Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x7f])).count().is_err());
+        assert!(Reader::new(Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x7f])).read_count().is_err());
     }
 
     #[test]
@@ -109,7 +109,7 @@ mod tests {
         for (value, expected) in [(1 << 61, Ok(1 << 61)), (u64::MAX, Err(Malformed("counter")))] {
             let mut out = Vec::new();
             put_varint(&mut out, value);
-            assert_eq!(Reader::new(out.into()).counter(), expected);
+            assert_eq!(Reader::new(out.into()).read_counter(), expected);
         }
     }
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use knarr_base::{LogIndex, MemberId, Revision, Term};
 use knarr_store::{
-    Batch, Cmp, Command, CommandOutcome, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult, Pin,
-    Store, StoreError, Txn, encode_command, put,
+    Batch, Cmp, Command, CommandOutcome, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult,
+    SnapshotPin, Store, StoreError, Txn, encode_command, put,
 };
 use proptest::prelude::*;
 
@@ -179,15 +179,15 @@ fn check(machine: &Machine, states: &[State]) {
             states[at - 1].get(&change.key).map(|it| it.2)
         );
     }
-    assert_eq!(machine.digest(), machine.audit());
-    assert_eq!(machine.audit_concurrently(SPACE), Some(true));
+    assert_eq!(machine.digest(), machine.recompute_digest());
+    assert_eq!(machine.verify_digest_concurrently(SPACE), Some(true));
 }
 
 fn restored(machine: &Machine) -> Machine {
     from_pages(machine, machine.pin())
 }
 
-fn from_pages(machine: &Machine, pin: Pin) -> Machine {
+fn from_pages(machine: &Machine, pin: SnapshotPin) -> Machine {
     let mut pages = Vec::new();
     let keep = |page| {
         pages.push(Bytes::from(page));
@@ -369,7 +369,7 @@ fn early_compaction_halves_history_until_it_fits() {
     for round in 0..100 {
         store.txn_now(put(SPACE, "a", vec![round; 1_000])).unwrap();
     }
-    while let Some(revision) = store.machine().early_compaction(SPACE, 20_000) {
+    while let Some(revision) = store.machine().early_compaction_revision(SPACE, 20_000) {
         store.compact_now(SPACE, revision).unwrap();
     }
     assert!((10_000..=20_000).contains(&store.machine().usage(SPACE).history_bytes));

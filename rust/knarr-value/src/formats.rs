@@ -16,33 +16,33 @@ pub fn by_name(name: &str) -> Option<Format> {
 
 /// Every format with its name in declarations.
 pub const FORMATS: &[(&str, Format)] = &[
-    ("dns1123Label", dns1123_label),
-    ("dns1123Subdomain", dns1123_subdomain),
-    ("dns1123SubdomainUnderscore", dns1123_subdomain_underscore),
-    ("dns1035Label", dns1035_label),
-    ("wildcardDns1123Subdomain", wildcard_dns1123_subdomain),
-    ("qualifiedName", qualified_name),
-    ("labelValue", label_value),
-    ("cIdentifier", c_identifier),
-    ("envVarName", env_var_name),
-    ("relaxedEnvVarName", relaxed_env_var_name),
-    ("configMapKey", config_map_key),
-    ("portName", port_name),
-    ("httpHeaderName", http_header_name),
-    ("percent", percent),
-    ("pathSegment", path_segment),
-    ("ip", ip),
-    ("ipSloppy", ip_sloppy),
-    ("cidr", cidr),
-    ("cidrStrict", cidr_strict),
-    ("notIp", not_ip),
-    ("localDescendingPath", local_descending_path),
-    ("noBacksteps", no_backsteps),
-    ("nonReservedPath", non_reserved_path),
-    ("absolutePath", absolute_path),
-    ("httpPathAbsolute", http_path_absolute),
-    ("sysctl", sysctl),
-    ("conditionReason", condition_reason),
+    ("dns1123Label", validate_dns1123_label),
+    ("dns1123Subdomain", validate_dns1123_subdomain),
+    ("dns1123SubdomainUnderscore", validate_underscore_subdomain),
+    ("dns1035Label", validate_dns1035_label),
+    ("wildcardDns1123Subdomain", validate_wildcard_subdomain),
+    ("qualifiedName", validate_qualified_name),
+    ("labelValue", validate_label_value),
+    ("cIdentifier", validate_c_identifier),
+    ("envVarName", validate_env_var_name),
+    ("relaxedEnvVarName", validate_relaxed_env_var_name),
+    ("configMapKey", validate_config_map_key),
+    ("portName", validate_port_name),
+    ("httpHeaderName", validate_http_header_name),
+    ("percent", validate_percent),
+    ("pathSegment", validate_path_segment),
+    ("ip", validate_canonical_ip),
+    ("ipSloppy", validate_legacy_ip),
+    ("cidr", validate_cidr),
+    ("cidrStrict", validate_canonical_cidr),
+    ("notIp", validate_not_ip),
+    ("localDescendingPath", validate_local_descending_path),
+    ("noBacksteps", validate_no_backsteps),
+    ("nonReservedPath", validate_non_reserved_path),
+    ("absolutePath", validate_absolute_path),
+    ("httpPathAbsolute", validate_absolute_http_path),
+    ("sysctl", validate_sysctl_name),
+    ("conditionReason", validate_condition_reason),
 ];
 
 fn max_len_error(n: usize) -> String {
@@ -72,7 +72,7 @@ fn is_lower_alnum(b: u8) -> bool {
 }
 
 /// Whether the text starts and ends with an `edge` character, and has only `edge` or `inner` characters between.
-fn has_edges(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
+fn matches_name_pattern(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     match (text.first(), text.last()) {
         (Some(first), Some(last)) => edge(*first) && edge(*last) && text.iter().all(|b| edge(*b) || inner.contains(b)),
         _ => false,
@@ -80,7 +80,7 @@ fn has_edges(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
 }
 
 fn is_label(text: &[u8]) -> bool {
-    has_edges(text, is_lower_alnum, b"-")
+    matches_name_pattern(text, is_lower_alnum, b"-")
 }
 
 fn is_subdomain(text: &str) -> bool {
@@ -88,10 +88,10 @@ fn is_subdomain(text: &str) -> bool {
 }
 
 fn is_qualified(text: &str) -> bool {
-    has_edges(text.as_bytes(), |b| b.is_ascii_alphanumeric(), b"-_.")
+    matches_name_pattern(text.as_bytes(), |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
-pub fn dns1123_label(value: &str) -> Vec<String> {
+pub fn validate_dns1123_label(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
         out.push(max_len_error(63));
@@ -110,7 +110,7 @@ pub fn dns1123_label(value: &str) -> Vec<String> {
     out
 }
 
-pub fn dns1123_subdomain(value: &str) -> Vec<String> {
+pub fn validate_dns1123_subdomain(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
         out.push(max_len_error(253));
@@ -125,13 +125,13 @@ pub fn dns1123_subdomain(value: &str) -> Vec<String> {
     out
 }
 
-pub fn dns1123_subdomain_underscore(value: &str) -> Vec<String> {
+pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
     const LABEL: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let mut out = Vec::new();
     if value.len() > 253 {
         out.push(max_len_error(253));
     }
-    let one = |part: &[u8]| has_edges(part.strip_prefix(b"_").unwrap_or(part), is_lower_alnum, b"-_");
+    let one = |part: &[u8]| matches_name_pattern(part.strip_prefix(b"_").unwrap_or(part), is_lower_alnum, b"-_");
     if !value.as_bytes().split(|b| *b == b'.').all(one) {
         out.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character",
@@ -142,7 +142,7 @@ pub fn dns1123_subdomain_underscore(value: &str) -> Vec<String> {
     out
 }
 
-pub fn dns1035_label(value: &str) -> Vec<String> {
+pub fn validate_dns1035_label(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
         out.push(max_len_error(63));
@@ -157,7 +157,7 @@ pub fn dns1035_label(value: &str) -> Vec<String> {
     out
 }
 
-fn wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
+fn validate_wildcard_subdomain(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
         out.push(max_len_error(253));
@@ -173,7 +173,7 @@ fn wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
 }
 
 /// Validates `[subdomain/]name`, the format of label keys, resource names and finalizers.
-pub fn qualified_name(value: &str) -> Vec<String> {
+pub fn validate_qualified_name(value: &str) -> Vec<String> {
     const MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
     const EXAMPLES: &[&str] = &["MyName", "my.name", "123-abc"];
     let mut out = Vec::new();
@@ -185,7 +185,7 @@ pub fn qualified_name(value: &str) -> Vec<String> {
             if first.is_empty() {
                 out.push("prefix part must be non-empty".into());
             } else {
-                out.extend(dns1123_subdomain(first).into_iter().map(|m| format!("prefix part {m}")));
+                out.extend(validate_dns1123_subdomain(first).into_iter().map(|m| format!("prefix part {m}")));
             }
             name
         }
@@ -208,7 +208,7 @@ pub fn qualified_name(value: &str) -> Vec<String> {
     out
 }
 
-pub fn label_value(value: &str) -> Vec<String> {
+pub fn validate_label_value(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
         out.push(max_len_error(63));
@@ -223,7 +223,7 @@ pub fn label_value(value: &str) -> Vec<String> {
     out
 }
 
-pub fn c_identifier(value: &str) -> Vec<String> {
+pub fn validate_c_identifier(value: &str) -> Vec<String> {
     let mut bytes = value.bytes();
     let good = bytes.next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_')
         && bytes.all(|b| b.is_ascii_alphanumeric() || b == b'_');
@@ -246,7 +246,7 @@ fn check_backstep_prefix(value: &str, out: &mut Vec<String>) {
     }
 }
 
-fn env_var_name(value: &str) -> Vec<String> {
+fn validate_env_var_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
     if !(value.bytes().next().is_some_and(|b| inner(b) && !b.is_ascii_digit()) && value.bytes().all(inner)) {
@@ -260,7 +260,7 @@ fn env_var_name(value: &str) -> Vec<String> {
     out
 }
 
-fn relaxed_env_var_name(value: &str) -> Vec<String> {
+fn validate_relaxed_env_var_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.is_empty() {
         out.push("environment variable name must be non-empty".into());
@@ -273,7 +273,7 @@ fn relaxed_env_var_name(value: &str) -> Vec<String> {
     out
 }
 
-fn config_map_key(value: &str) -> Vec<String> {
+fn validate_config_map_key(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
         out.push(max_len_error(253));
@@ -289,7 +289,7 @@ fn config_map_key(value: &str) -> Vec<String> {
     out
 }
 
-fn port_name(value: &str) -> Vec<String> {
+fn validate_port_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 15 {
         out.push(max_len_error(15));
@@ -309,7 +309,7 @@ fn port_name(value: &str) -> Vec<String> {
     out
 }
 
-fn http_header_name(value: &str) -> Vec<String> {
+fn validate_http_header_name(value: &str) -> Vec<String> {
     if !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         return Vec::new();
     }
@@ -320,7 +320,7 @@ fn http_header_name(value: &str) -> Vec<String> {
     )]
 }
 
-pub fn percent(value: &str) -> Vec<String> {
+pub fn validate_percent(value: &str) -> Vec<String> {
     let digits = value.strip_suffix('%').unwrap_or("");
     if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
         return Vec::new();
@@ -333,7 +333,7 @@ pub fn percent(value: &str) -> Vec<String> {
 }
 
 /// Validates a name that must be usable as a URL path segment, such as an RBAC role's name.
-pub fn path_segment(value: &str) -> Vec<String> {
+pub fn validate_path_segment(value: &str) -> Vec<String> {
     if value == "." || value == ".." {
         return vec![format!("may not be '{value}'")];
     }
@@ -359,7 +359,7 @@ pub fn parse_ip_sloppy(value: &str) -> Option<std::net::IpAddr> {
 
 const NOT_AN_IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
-fn ip_sloppy(value: &str) -> Vec<String> {
+fn validate_legacy_ip(value: &str) -> Vec<String> {
     if parse_ip_sloppy(value).is_some() { Vec::new() } else { vec![NOT_AN_IP.into()] }
 }
 
@@ -374,7 +374,7 @@ pub fn canonical_ip(ip: std::net::IpAddr) -> String {
     }
 }
 
-pub fn ip(value: &str) -> Vec<String> {
+pub fn validate_canonical_ip(value: &str) -> Vec<String> {
     let Some(ip) = parse_ip_sloppy(value) else { return vec![NOT_AN_IP.into()] };
     let strict = value.parse::<std::net::IpAddr>();
     if strict.is_err() {
@@ -391,7 +391,7 @@ pub fn ip(value: &str) -> Vec<String> {
     }
 }
 
-fn cidr(value: &str) -> Vec<String> {
+fn validate_cidr(value: &str) -> Vec<String> {
     let good = value.split_once('/').is_some_and(|(address, bits)| {
         let max = match parse_ip_sloppy(address) {
             Some(std::net::IpAddr::V4(_)) => 32,
@@ -404,8 +404,8 @@ fn cidr(value: &str) -> Vec<String> {
 }
 
 /// Validates that a CIDR is in canonical form, without leading zeros or host bits.
-pub fn cidr_strict(value: &str) -> Vec<String> {
-    let sloppy = cidr(value);
+pub fn validate_canonical_cidr(value: &str) -> Vec<String> {
+    let sloppy = validate_cidr(value);
     let Some((address, bits)) = value.split_once('/').filter(|_| sloppy.is_empty()) else { return sloppy };
     let (Ok(address), false) = (address.parse::<std::net::IpAddr>(), bits.len() > 1 && bits.starts_with('0')) else {
         return vec!["must not have leading 0s in IP or prefix length".into()];
@@ -429,45 +429,45 @@ pub fn cidr_strict(value: &str) -> Vec<String> {
     }
 }
 
-fn not_ip(value: &str) -> Vec<String> {
+fn validate_not_ip(value: &str) -> Vec<String> {
     match parse_ip_sloppy(value) {
         Some(_) => vec!["must be a DNS name, not an IP address".into()],
         None => Vec::new(),
     }
 }
 
-fn no_backsteps(value: &str) -> Vec<String> {
+fn validate_no_backsteps(value: &str) -> Vec<String> {
     if value.split('/').any(|part| part == "..") { vec!["must not contain '..'".into()] } else { Vec::new() }
 }
 
-fn local_descending_path(value: &str) -> Vec<String> {
+fn validate_local_descending_path(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.starts_with('/') {
         out.push("must be a relative path".into());
     }
-    out.extend(no_backsteps(value));
+    out.extend(validate_no_backsteps(value));
     out
 }
 
-fn non_reserved_path(value: &str) -> Vec<String> {
-    let mut out = local_descending_path(value);
+fn validate_non_reserved_path(value: &str) -> Vec<String> {
+    let mut out = validate_local_descending_path(value);
     if value.starts_with("..") && !value.starts_with("../") {
         out.push("must not start with '..'".into());
     }
     out
 }
 
-fn absolute_path(value: &str) -> Vec<String> {
+fn validate_absolute_path(value: &str) -> Vec<String> {
     if value.starts_with('/') { Vec::new() } else { vec!["must be an absolute path".into()] }
 }
 
-fn http_path_absolute(value: &str) -> Vec<String> {
+fn validate_absolute_http_path(value: &str) -> Vec<String> {
     if value.starts_with('/') { Vec::new() } else { vec!["must be an absolute path".into()] }
 }
 
-fn sysctl(value: &str) -> Vec<String> {
+fn validate_sysctl_name(value: &str) -> Vec<String> {
     const SEGMENT: &str = "[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
-    let one = |part: &[u8]| has_edges(part, is_lower_alnum, b"-_");
+    let one = |part: &[u8]| matches_name_pattern(part, is_lower_alnum, b"-_");
     let mut out = Vec::new();
     if value.len() > 253 {
         out.push(max_len_error(253));
@@ -488,7 +488,7 @@ pub fn mask_trailing_dash(name: &str) -> std::borrow::Cow<'_, str> {
     }
 }
 
-pub fn condition_reason(value: &str) -> Vec<String> {
+pub fn validate_condition_reason(value: &str) -> Vec<String> {
     let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     let text = value.as_bytes();
     let fine = text.first().is_some_and(u8::is_ascii_alphabetic)

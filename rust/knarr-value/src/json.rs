@@ -76,12 +76,12 @@ pub fn parse(input: &[u8]) -> Result<Document, Error> {
 
 /// Parses the text of a stored object, which was written by [`write`].
 pub(crate) fn parse_stored(text: &str) -> Result<Value, Error> {
-    Ok(read::Reader::stored(text).read_document().map_err(|error| *error)?.value)
+    Ok(read::Reader::for_stored_object(text).read_document().map_err(|error| *error)?.value)
 }
 
 /// [`parse_stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
 pub(crate) fn parse_without_managed_fields(text: &str) -> Result<Value, Error> {
-    Ok(read::Reader::stored(text).skip_managed_fields().read_document().map_err(|error| *error)?.value)
+    Ok(read::Reader::for_stored_object(text).skip_managed_fields().read_document().map_err(|error| *error)?.value)
 }
 
 /// [`parse`] for callers that ignore duplicates.

@@ -20,11 +20,11 @@ pub struct Map(Repr);
 #[derive(Clone)]
 enum Repr {
     Small(Vec<(Str, Value)>),
-    Large(Box<Large>),
+    Large(Box<IndexedEntries>),
 }
 
 #[derive(Clone)]
-struct Large {
+struct IndexedEntries {
     entries: Vec<(Str, Value)>,
     index: HashTable<u32>,
 }
@@ -35,9 +35,9 @@ fn hash(key: &str) -> u64 {
     FixedState::with_seed(0x6b6e_6172_7221).hash_one(key)
 }
 
-impl Large {
+impl IndexedEntries {
     fn build(entries: Vec<(Str, Value)>) -> Self {
-        let mut large = Large { index: HashTable::with_capacity(entries.len()), entries };
+        let mut large = IndexedEntries { index: HashTable::with_capacity(entries.len()), entries };
         large.reindex();
         large
     }
@@ -144,7 +144,7 @@ impl Map {
         match &mut self.0 {
             Repr::Small(entries) if entries.len() < SMALL_MAX => entries.push((key, value)),
             Repr::Small(entries) => {
-                let mut large = Large::build(std::mem::take(entries));
+                let mut large = IndexedEntries::build(std::mem::take(entries));
                 large.push(key, value);
                 self.0 = Repr::Large(Box::new(large));
             }
@@ -184,7 +184,7 @@ impl Map {
     /// Removes a key in constant time. In a large map, the last key takes its place.
     pub fn remove_unordered(&mut self, key: &str) -> Option<Value> {
         let Repr::Large(large) = &mut self.0 else { return self.remove(key) };
-        let Large { entries, index } = &mut **large;
+        let IndexedEntries { entries, index } = &mut **large;
         let (position, _) = index.find_entry(hash(key), |&p| entries[p as usize].0 == key).ok()?.remove();
         let (_, value) = entries.swap_remove(position as usize);
         if let Some((moved, _)) = entries.get(position as usize) {

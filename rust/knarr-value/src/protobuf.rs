@@ -92,7 +92,7 @@ pub fn unwrap(bytes: &[u8]) -> Result<Unknown<'_>> {
 }
 
 /// Returns the envelope's bytes before and after a message of `raw_len` bytes, so that a list need not be copied.
-pub fn envelope(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'static [u8]) {
+pub fn envelope_parts(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'static [u8]) {
     let mut meta = Vec::with_capacity(48);
     wire::put_bytes(&mut meta, 1, api_version.as_bytes());
     wire::put_bytes(&mut meta, 2, kind.as_bytes());
@@ -107,7 +107,7 @@ pub fn envelope(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'st
 
 /// Wraps an encoded message in an envelope.
 pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
-    let (mut out, tail) = envelope(api_version, kind, raw.len());
+    let (mut out, tail) = envelope_parts(api_version, kind, raw.len());
     out.extend_from_slice(raw);
     out.extend_from_slice(tail);
     out
@@ -117,7 +117,7 @@ pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
 /// `remainingItemCount`.
 ///
 /// Errors: as for [`encode`]; [`Error::Table`] if the table has no ListMeta.
-pub fn list_head(types: &TypeTable, meta: &Value) -> Result<Vec<u8>> {
+pub fn encode_list_meta(types: &TypeTable, meta: &Value) -> Result<Vec<u8>> {
     const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
     let id = types.id(LIST_META).ok_or_else(|| Error::Table(format!("no type {LIST_META}")))?;
     let mut out = Vec::with_capacity(32);
@@ -126,13 +126,13 @@ pub fn list_head(types: &TypeTable, meta: &Value) -> Result<Vec<u8>> {
 }
 
 /// Appends the tag and length of a List item. The caller then appends the encoded object.
-pub fn item_head(item_len: usize, out: &mut Vec<u8>) {
+pub fn write_item_header(item_len: usize, out: &mut Vec<u8>) {
     wire::put_tag(out, 2, wire::LENGTH);
     wire::put_varint(out, item_len as u64);
 }
 
 /// Encodes a WatchEvent after its big-endian u32 length. `kind` is e.g. `ADDED`; `object` includes its envelope.
-pub fn watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
+pub fn encode_watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
     let mut raw = Vec::with_capacity(object.len() + 8);
     wire::put_bytes(&mut raw, 1, object);
     let mut out = vec![0; 4];

@@ -43,7 +43,7 @@ fn suffix_error() -> Error {
 }
 
 /// The parts of a quantity string, as in apimachinery's parseQuantityString.
-struct Parts<'a> {
+struct QuantityParts<'a> {
     positive: bool,
     /// Digits before the point, without leading zeros; "0" if there are none left (`m` is 0m, as in Kubernetes).
     num: &'a str,
@@ -55,7 +55,7 @@ fn split_while(s: &str, pred: impl Fn(u8) -> bool) -> (&str, &str) {
     s.split_at(s.bytes().position(|b| !pred(b)).unwrap_or(s.len()))
 }
 
-fn split_parts(text: &str) -> Result<Parts<'_>> {
+fn split_parts(text: &str) -> Result<QuantityParts<'_>> {
     let (positive, rest) = match text.as_bytes().first() {
         Some(b'-') => (false, &text[1..]),
         Some(b'+') => (true, &text[1..]),
@@ -64,7 +64,7 @@ fn split_parts(text: &str) -> Result<Parts<'_>> {
     let rest = rest.trim_start_matches('0');
     if rest.is_empty() {
         // As in Kubernetes, only zeros or a lone sign parse as "0".
-        return Ok(Parts { positive, num: "0", denom: "", suffix: "" });
+        return Ok(QuantityParts { positive, num: "0", denom: "", suffix: "" });
     }
     let (num, rest) = split_while(rest, |b| b.is_ascii_digit());
     let (denom, rest) = match rest.strip_prefix('.') {
@@ -77,7 +77,7 @@ fn split_parts(text: &str) -> Result<Parts<'_>> {
     if !junk.is_empty() {
         return Err(format_error());
     }
-    Ok(Parts { positive, num: if num.is_empty() { "0" } else { num }, denom, suffix: rest })
+    Ok(QuantityParts { positive, num: if num.is_empty() { "0" } else { num }, denom, suffix: rest })
 }
 
 /// Parses a suffix into (power of 2, power of 10, format).
@@ -115,7 +115,7 @@ fn saturate(nanos: i128) -> i128 {
 }
 
 /// `digits` (without sign) times 2^`binary` times 10^`decimal`, in nanos, rounded away from zero, saturating.
-fn scale(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -> i128 {
+fn scale_to_nanos(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -> i128 {
     // Process digits until i128 is nearly full. After more than 36 digits, the rest only affects the exponent, but a
     // non-zero digit still rounds up.
     let (mut value, mut exponent, mut rest) = (0i128, decimal + 9, false);
@@ -181,7 +181,7 @@ impl Quantity {
             return Err(Error::Quantity("unable to parse numeric part of quantity".to_owned()));
         }
         let digits = p.num.bytes().chain(p.denom.bytes()).map(|b| b - b'0');
-        let mut nanos = scale(digits, i64::from(decimal) - p.denom.len() as i64, binary);
+        let mut nanos = scale_to_nanos(digits, i64::from(decimal) - p.denom.len() as i64, binary);
         if format == Format::BinarySi {
             nanos = nanos.min(BINARY_MAX);
             if nanos > 0 && nanos < NANOS {
@@ -229,7 +229,7 @@ impl Quantity {
         self.nanos < 0
     }
 
-    fn ceil(&self, unit: i128) -> i64 {
+    fn div_away_from_zero(&self, unit: i128) -> i64 {
         let (whole, part) = (self.nanos / unit, self.nanos % unit);
         let away = whole + part.signum();
         away.clamp(i64::MIN.into(), i64::MAX.into()) as i64
@@ -237,17 +237,17 @@ impl Quantity {
 
     /// Kubernetes' `Value()`: whole units, rounded away from zero, saturating.
     pub fn as_i64_ceil(&self) -> i64 {
-        self.ceil(NANOS)
+        self.div_away_from_zero(NANOS)
     }
 
     /// [`Quantity::as_i64_ceil`], for memory.
     pub fn as_bytes_ceil(&self) -> i64 {
-        self.ceil(NANOS)
+        self.div_away_from_zero(NANOS)
     }
 
     /// Kubernetes' `MilliValue()`: thousandths, rounded away from zero, saturating.
     pub fn as_milli(&self) -> i64 {
-        self.ceil(NANOS / 1000)
+        self.div_away_from_zero(NANOS / 1000)
     }
 
     /// The exact amount in nanos.

@@ -79,7 +79,7 @@ pub fn uid_bytes(text: &str) -> [u8; 16] {
     })
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+fn put_length_prefixed(out: &mut Vec<u8>, text: &str) {
     let mut n = text.len();
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
@@ -104,17 +104,17 @@ pub fn encode(header: &Header, json: &[u8]) -> Vec<u8> {
     out[6..10].copy_from_slice(&header.hole.to_le_bytes());
     out[18..34].copy_from_slice(&header.uid);
     if !header.version.is_empty() {
-        put_text(&mut out, &header.version);
+        put_length_prefixed(&mut out, &header.version);
     }
     for (k, v) in &header.labels {
-        put_text(&mut out, k);
-        put_text(&mut out, v);
+        put_length_prefixed(&mut out, k);
+        put_length_prefixed(&mut out, v);
     }
     let at = out.len();
     out[10..14].copy_from_slice(&encode_offset(at));
     for (k, v) in &header.fields {
-        put_text(&mut out, k);
-        put_text(&mut out, v);
+        put_length_prefixed(&mut out, k);
+        put_length_prefixed(&mut out, v);
     }
     let at = out.len();
     out[14..18].copy_from_slice(&encode_offset(at));
@@ -158,7 +158,7 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
         return Err(Error::Stored("positions beyond the end"));
     }
     let mut header = Pairs(&bytes[FIXED_HEADER_BYTES..fields_at]);
-    let version = if format == Some(VERSIONED) { header.text().ok_or(Error::Stored("no version"))? } else { "" };
+    let version = if format == Some(VERSIONED) { header.read_string().ok_or(Error::Stored("no version"))? } else { "" };
     let labels_at = fields_at - header.0.len();
     Ok(StoredRef { bytes, version, labels_at, fields_at, owners_at, json_at, hole_at })
 }
@@ -169,7 +169,7 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
 pub struct Pairs<'a>(&'a [u8]);
 
 impl<'a> Pairs<'a> {
-    fn text(&mut self) -> Option<&'a str> {
+    fn read_string(&mut self) -> Option<&'a str> {
         let (mut n, mut shift) = (0usize, 0);
         loop {
             let (&b, rest) = self.0.split_first()?;
@@ -192,7 +192,7 @@ impl<'a> Pairs<'a> {
 impl<'a> Iterator for Pairs<'a> {
     type Item = (&'a str, &'a str);
     fn next(&mut self) -> Option<Self::Item> {
-        Some((self.text()?, self.text()?))
+        Some((self.read_string()?, self.read_string()?))
     }
 }
 
@@ -234,7 +234,7 @@ impl<'a> StoredRef<'a> {
 
     /// Returns the value of a selectable field, or "" if it is unset. If the object was stored before the field became
     /// selectable, the value is read from the JSON instead of the header.
-    pub fn selectable(&self, name: &str) -> Cow<'a, str> {
+    pub fn selectable_value(&self, name: &str) -> Cow<'a, str> {
         if let Some(value) = self.field(name) {
             return value.into();
         }
@@ -478,8 +478,8 @@ mod tests {
     fn a_field_that_the_header_lacks_is_found_in_the_object() {
         let bytes = from_value("v1", &pod(), &[("spec.nodeName".into(), "".into())]);
         let read = decode(&bytes).unwrap();
-        assert_eq!(read.selectable("spec.nodeName"), "", "what the header says counts");
-        assert_eq!((&*read.selectable("metadata.generation"), &*read.selectable("spec.other")), ("1", ""));
+        assert_eq!(read.selectable_value("spec.nodeName"), "", "what the header says counts");
+        assert_eq!((&*read.selectable_value("metadata.generation"), &*read.selectable_value("spec.other")), ("1", ""));
     }
 
     #[test]

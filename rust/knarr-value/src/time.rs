@@ -21,7 +21,7 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + yoe * 365 + yoe / 4 - yoe / 100 + doy - 719_468
 }
 
-fn month_days(year: i64, month: i64) -> i64 {
+fn days_in_month(year: i64, month: i64) -> i64 {
     match month {
         2 if (year % 4 == 0 && year % 100 != 0) || year % 400 == 0 => 29,
         2 => 28,
@@ -36,7 +36,7 @@ impl Timestamp {
     /// Errors: [`Error::Time`] in Go's format, `parsing time "..." as "2006-01-02T15:04:05Z07:00": cannot parse "..."
     /// as "..."`.
     pub fn parse(text: &str) -> Result<Self> {
-        Parser { text, at: 0 }.run()
+        Parser { text, at: 0 }.parse_timestamp()
     }
 
     /// Whether the UTC year is between 0 and 9999. Other years cannot be parsed back once formatted.
@@ -97,7 +97,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn run(mut self) -> Result<Timestamp> {
+    fn parse_timestamp(mut self) -> Result<Timestamp> {
         let year = self.read_number(4, "2006")?;
         self.expect("-")?;
         let month = self.read_number(2, "01")?;
@@ -151,7 +151,7 @@ impl Parser<'_> {
             let q = crate::error::quote;
             return Err(Error::Time(format!("parsing time {}: extra text: {}", q(self.text), q(self.rest()))));
         }
-        if day < 1 || day > month_days(year, month) {
+        if day < 1 || day > days_in_month(year, month) {
             return Err(self.range_error("day"));
         }
         let seconds = days_from_civil(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;

@@ -169,20 +169,20 @@ pub struct Type {
 impl Type {
     pub fn new(name: impl Into<Str>, fields: Vec<Field>) -> Self {
         let mut t = Type { name: name.into(), fields, ..Type::default() };
-        t.index();
+        t.index_fields();
         t
     }
 
-    fn index(&mut self) {
+    fn index_fields(&mut self) {
         self.positions = self.fields.iter().enumerate().map(|(i, f)| (f.name.clone(), i as u32)).collect();
     }
 
     pub fn field(&self, name: &str) -> Option<&Field> {
-        self.position(name).map(|i| &self.fields[i])
+        self.field_index(name).map(|i| &self.fields[i])
     }
 
     /// The position of a field in `fields`.
-    pub fn position(&self, name: &str) -> Option<usize> {
+    pub fn field_index(&self, name: &str) -> Option<usize> {
         self.positions.get(name).map(|&i| i as usize)
     }
 }
@@ -208,17 +208,17 @@ impl TypeTable {
         let base_len = base.as_ref().map_or(0, |b| b.len() as u32);
         let mut table = TypeTable { base, base_len, types, names: HashMap::default() };
         for (i, t) in table.types.iter_mut().enumerate() {
-            t.index();
+            t.index_fields();
             if table.names.insert(t.name.clone(), TypeId(base_len + i as u32)).is_some() {
                 return Err(Error::Table(format!("type {} twice", t.name)));
             }
         }
-        table.check()?;
+        table.check_references()?;
         Ok(table)
     }
 
     /// Check that all ids in shapes and all protobuf positions exist, because `get` relies on it.
-    fn check(&self) -> Result<()> {
+    fn check_references(&self) -> Result<()> {
         fn visit_ids(shape: &Shape, f: &mut impl FnMut(TypeId)) {
             match shape {
                 Shape::Struct(id) | Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id) => f(*id),
@@ -293,7 +293,7 @@ impl TypeTable {
 
     /// Returns the zero value that canonical JSON has for a missing `always` field: `""`, 0, false, null, or a struct
     /// of zero values.
-    pub fn zero(&self, field: &Field) -> Value {
+    pub fn zero_value(&self, field: &Field) -> Value {
         if field.pointer {
             return Value::Null;
         }
@@ -319,7 +319,7 @@ impl TypeTable {
 
     /// The fields of an empty struct of this type in canonical JSON.
     pub fn zero_struct(&self, id: TypeId) -> Map {
-        self.get(id).fields.iter().filter(|f| f.always).map(|f| (f.name.clone(), self.zero(f))).collect()
+        self.get(id).fields.iter().filter(|f| f.always).map(|f| (f.name.clone(), self.zero_value(f))).collect()
     }
 }
 

@@ -20,7 +20,7 @@ impl Feed {
         Self { view: Arc::new(Mutex::new(view)), projection, rest: Mutex::default() }
     }
 
-    pub fn shared(&self) -> &Arc<Mutex<View>> {
+    pub fn shared_view(&self) -> &Arc<Mutex<View>> {
         &self.view
     }
 
@@ -29,7 +29,7 @@ impl Feed {
     }
 
     /// Starts a list. Objects that it does not contain are removed when it finishes.
-    pub fn begin(&self) {
+    pub fn begin_list(&self) {
         self.view().begin();
     }
 
@@ -41,14 +41,14 @@ impl Feed {
     }
 
     /// Finishes a list that was read at `revision`.
-    pub fn finish(&self, revision: &str) {
+    pub fn finish_list(&self, revision: &str) {
         let mut view = self.view();
         view.finish();
         view.set_revision(revision.parse().unwrap_or(0));
     }
 
     /// Discards the partial event of the previous watch.
-    pub fn reset(&self) {
+    pub fn discard_partial_event(&self) {
         self.rest.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 

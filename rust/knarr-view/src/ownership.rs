@@ -108,7 +108,7 @@ impl Ownership {
     }
 
     /// Returns the uids to check because of this kind's changes since the last call.
-    pub fn take(&self, number: usize) -> BTreeSet<Uid> {
+    pub fn take_uids_to_check(&self, number: usize) -> BTreeSet<Uid> {
         let Some(member) = self.members.get(number).and_then(Option::as_ref) else { return BTreeSet::new() };
         let mut told = BTreeSet::new();
         let mut gone = BTreeSet::new();

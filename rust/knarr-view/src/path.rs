@@ -108,7 +108,7 @@ impl Projection {
         for path in ["metadata.labels", "metadata.ownerReferences"].iter().chain(paths) {
             if projection.slot(path).is_none() {
                 let slot = projection.paths.len();
-                projection.add(path, slot + IDENTITY_SLOTS)?;
+                projection.add_path(path, slot + IDENTITY_SLOTS)?;
                 projection.paths.push((*path).to_owned());
             }
         }
@@ -118,7 +118,7 @@ impl Projection {
             if projection.slot(path).is_some() {
                 return Err(Error::Path { path: (*path).to_owned(), why: "every row already has it" });
             }
-            projection.add(path, at)?;
+            projection.add_path(path, at)?;
         }
         Ok(projection)
     }
@@ -132,14 +132,14 @@ impl Projection {
         &self.paths
     }
 
-    fn add(&mut self, path: &str, slot: usize) -> Result<(), Error> {
+    fn add_path(&mut self, path: &str, slot: usize) -> Result<(), Error> {
         let mut node = &mut self.root;
         let mut rest = path;
         let fail = |why| Err(Error::Path { path: path.to_owned(), why });
         while !rest.is_empty() {
             if let Some(quoted) = rest.strip_prefix("['") {
                 let Some((key, after)) = quoted.split_once("']") else { return fail("a quoted key does not end") };
-                node = child(node, key);
+                node = ensure_field_node(node, key);
                 rest = after.strip_prefix('.').unwrap_or(after);
             } else if let Some(inner) = rest.strip_prefix('[') {
                 let Some((choice, after)) = inner.split_once(']') else { return fail("a bracket does not close") };
@@ -151,14 +151,14 @@ impl Projection {
                 let Some((member, value)) = choice.split_once('=') else {
                     return fail("expected [member=value] or [max]");
                 };
-                node = item(node, member, value);
+                node = ensure_filter_node(node, member, value);
                 rest = after.strip_prefix('.').unwrap_or(after);
             } else {
                 let end = rest.find(['.', '[']).unwrap_or(rest.len());
                 if end == 0 {
                     return fail("a name is empty");
                 }
-                node = child(node, &rest[..end]);
+                node = ensure_field_node(node, &rest[..end]);
                 rest = &rest[end..];
                 rest = rest.strip_prefix('.').unwrap_or(rest);
             }
@@ -255,7 +255,7 @@ fn check_identity(draft: &FieldRanges, text: &[u8]) -> Result<(), Error> {
     if draft.revision(text) == 0 { missing("resourceVersion") } else { Ok(()) }
 }
 
-fn child<'n>(node: &'n mut Node, key: &str) -> &'n mut Node {
+fn ensure_field_node<'n>(node: &'n mut Node, key: &str) -> &'n mut Node {
     let at = match node.fields.iter().position(|(known, _)| **known == *key.as_bytes()) {
         Some(at) => at,
         None => {
@@ -266,7 +266,7 @@ fn child<'n>(node: &'n mut Node, key: &str) -> &'n mut Node {
     &mut node.fields[at].1
 }
 
-fn item<'n>(node: &'n mut Node, member: &str, value: &str) -> &'n mut Node {
+fn ensure_filter_node<'n>(node: &'n mut Node, member: &str, value: &str) -> &'n mut Node {
     let same = |(m, v, _): &(Box<[u8]>, Box<str>, Node)| **m == *member.as_bytes() && **v == *value;
     let at = match node.items.iter().position(same) {
         Some(at) => at,

@@ -120,14 +120,14 @@ impl Pool {
 
     /// Parses the atom's text as labels, once. A text that is not a map of strings has none.
     pub(crate) fn prepare_labels(&mut self, atom: Atom) {
-        self.prepare(atom, |text| Parsed::Labels(parse_labels(text)));
+        self.parse_once(atom, |text| Parsed::Labels(parse_labels(text)));
     }
 
     pub(crate) fn prepare_owners(&mut self, atom: Atom) {
-        self.prepare(atom, |text| Parsed::Owners(parse_owners(text)));
+        self.parse_once(atom, |text| Parsed::Owners(parse_owners(text)));
     }
 
-    fn prepare(&mut self, atom: Atom, parse: impl FnOnce(&[u8]) -> Parsed) {
+    fn parse_once(&mut self, atom: Atom, parse: impl FnOnce(&[u8]) -> Parsed) {
         if !atom.is_absent() {
             let entry = &mut self.entries[atom.0 as usize - 1];
             if entry.parsed.is_none() {

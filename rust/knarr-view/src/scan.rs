@@ -36,7 +36,7 @@ impl<'t> Cursor<'t> {
         self.text.get(self.at).copied().unwrap_or(0)
     }
 
-    fn take(&mut self, byte: u8, why: &'static str) -> Result<(), Error> {
+    fn expect_byte(&mut self, byte: u8, why: &'static str) -> Result<(), Error> {
         if self.peek() != byte {
             return self.fail(why);
         }
@@ -46,7 +46,7 @@ impl<'t> Cursor<'t> {
 
     /// Skips one string, with the cursor at its quote. Returns the raw text between the quotes.
     fn read_string(&mut self) -> Result<&'t [u8], Error> {
-        self.take(b'"', "a string was expected")?;
+        self.expect_byte(b'"', "a string was expected")?;
         let start = self.at;
         loop {
             let Some(plain) = self.text.get(self.at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
@@ -105,7 +105,7 @@ impl<'t> Cursor<'t> {
         &mut self,
         mut each: impl FnMut(&[u8], &mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.take(b'{', "expected an object")?;
+        self.expect_byte(b'{', "expected an object")?;
         if self.peek() == b'}' {
             self.at += 1;
             return Ok(());
@@ -113,7 +113,7 @@ impl<'t> Cursor<'t> {
         loop {
             self.peek();
             let key = self.read_string()?;
-            self.take(b':', "expected a colon")?;
+            self.expect_byte(b':', "expected a colon")?;
             each(key, self)?;
             match self.peek() {
                 b',' => self.at += 1,
@@ -128,7 +128,7 @@ impl<'t> Cursor<'t> {
 
     /// Calls `each(cursor at the element)` for every element; `each` must skip it.
     pub fn for_each_element(&mut self, mut each: impl FnMut(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
-        self.take(b'[', "expected a list")?;
+        self.expect_byte(b'[', "expected a list")?;
         if self.peek() == b']' {
             self.at += 1;
             return Ok(());

@@ -316,16 +316,16 @@ impl View {
         self.held = self.held.saturating_sub(1);
         if self.held == 0 {
             for waiting in std::mem::take(&mut self.waiting) {
-                self.perform(waiting);
+                self.apply_step(waiting);
             }
         }
     }
 
     fn apply_or_defer(&mut self, step: PendingStep) {
-        if self.held > 0 { self.waiting.push(step) } else { self.perform(step) }
+        if self.held > 0 { self.waiting.push(step) } else { self.apply_step(step) }
     }
 
-    fn perform(&mut self, step: PendingStep) {
+    fn apply_step(&mut self, step: PendingStep) {
         match step {
             PendingStep::Mark(ListMark::Begin) => self.generation += 1,
             PendingStep::Mark(ListMark::Finish) => {
@@ -336,11 +336,11 @@ impl View {
                 }
             }
             PendingStep::Mark(ListMark::Reached(revision)) => self.revision = self.revision.max(revision),
-            PendingStep::Batch(batch) => self.perform_batch(&batch),
+            PendingStep::Batch(batch) => self.apply_batch(&batch),
         }
     }
 
-    fn perform_batch(&mut self, batch: &Batch) {
+    fn apply_batch(&mut self, batch: &Batch) {
         let text = &*batch.text;
         for change in &batch.changes {
             let revision = change.draft.revision(text);

@@ -49,7 +49,7 @@ pub(crate) struct Comparison {
 
 impl Comparison {
     pub fn of(new: &Record, old: &Record) -> Option<Self> {
-        Some(Self { states: [parsed(new)?, parsed(old)?], differs: RefCell::default() })
+        Some(Self { states: [parse_if_small(new)?, parse_if_small(old)?], differs: RefCell::default() })
     }
 
     pub fn differs_in(&self, fields: &ChangedFields) -> bool {
@@ -63,7 +63,7 @@ impl Comparison {
 }
 
 /// Parses a record. Returns None if it is large, since parsing blocks writes; the change is then delivered.
-fn parsed(record: &Record) -> Option<Value> {
+fn parse_if_small(record: &Record) -> Option<Value> {
     let is_small = record.value.len() <= INLINE_BYTES_MAX;
     is_small.then(|| stored::to_value(&record.value, record.mod_revision.0).ok()).flatten()
 }

@@ -65,13 +65,13 @@ impl Selection {
 }
 
 /// The new and the previous state of an object, each decoded at most once for all selections.
-pub(crate) struct States<'a> {
+pub(crate) struct DecodedChange<'a> {
     entry: &'a Entry,
     labels: [OnceCell<Option<StoredLabels<'a>>>; 2],
     comparison: OnceCell<Option<Comparison>>,
 }
 
-impl<'a> States<'a> {
+impl<'a> DecodedChange<'a> {
     pub fn new(entry: &'a Entry) -> Self {
         Self { entry, labels: Default::default(), comparison: OnceCell::new() }
     }
@@ -84,13 +84,15 @@ impl<'a> States<'a> {
         };
         match [selected(&self.entry.record, 0), selected(&self.entry.previous, 1)] {
             [true, false] => Some(Kind::Added),
-            [true, true] => selection.changed.as_ref().is_none_or(|it| self.changes(it)).then_some(Kind::Modified),
+            [true, true] => {
+                selection.changed.as_ref().is_none_or(|it| self.changes_any_of(it)).then_some(Kind::Modified)
+            }
             [false, true] => Some(Kind::Deleted),
             [false, false] => None,
         }
     }
 
-    fn changes(&self, fields: &ChangedFields) -> bool {
+    fn changes_any_of(&self, fields: &ChangedFields) -> bool {
         let parse = || Comparison::of(self.entry.record.as_deref()?, self.entry.previous.as_deref()?);
         let compare = || self.comparison.get_or_init(parse).as_ref().is_none_or(|states| states.differs_in(fields));
         let (compared, differ) = &**self.entry.compared.get_or_init(|| Box::new((fields.clone(), compare())));
@@ -102,7 +104,7 @@ pub(crate) fn field_of<'a>(stored: &StoredRef<'a>, key: Key<'a>, field: &str) ->
     match field {
         "metadata.name" => key.name.into(),
         "metadata.namespace" => key.namespace.into(),
-        field => stored.selectable(field),
+        field => stored.selectable_value(field),
     }
 }
 
@@ -141,7 +143,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     /// Sets `next` to the first second after `now` in which a bookmark or the timeout is due.
-    pub fn set_next(&mut self, now: u32, bookmark_seconds: u32) {
+    pub fn schedule_next_wake(&mut self, now: u32, bookmark_seconds: u32) {
         self.next = self.deadline.max(now + 1);
         if self.bookmarks {
             let turn = self.turn % bookmark_seconds;
@@ -183,7 +185,7 @@ enum IndexKey {
 
 impl Class {
     fn new(selection: Selection, indexed: &[Str]) -> Self {
-        let home = Self::home(&selection, indexed);
+        let home = Self::choose_index(&selection, indexed);
         Self {
             selection,
             log: VecDeque::new(),
@@ -197,19 +199,19 @@ impl Class {
         }
     }
 
-    fn home(selection: &Selection, indexed: &[Str]) -> IndexKey {
+    fn choose_index(selection: &Selection, indexed: &[Str]) -> IndexKey {
         if let Some(name) = &selection.name {
             return IndexKey::Name(name.clone());
         }
-        if let Some(name) = selection.fields.requires_equal("metadata.name") {
+        if let Some(name) = selection.fields.required_value("metadata.name") {
             return IndexKey::Name(name.into());
         }
         for (index, field) in indexed.iter().enumerate() {
-            if let Some(value) = selection.fields.requires_equal(field) {
+            if let Some(value) = selection.fields.required_value(field) {
                 return IndexKey::Field(index, value.into());
             }
         }
-        if let Some((key, value)) = selection.labels.requires_equal().and_then(|pairs| pairs.into_iter().next()) {
+        if let Some((key, value)) = selection.labels.required_labels().and_then(|pairs| pairs.into_iter().next()) {
             return IndexKey::Label(key, value);
         }
         match &selection.namespace {
@@ -236,11 +238,11 @@ impl Class {
         matches!(self.home, IndexKey::Name(_) | IndexKey::Field(..))
     }
 
-    pub fn end(&self) -> u64 {
+    pub fn end_position(&self) -> u64 {
         self.first + self.log.len() as u64
     }
 
-    pub fn first(&self) -> u64 {
+    pub fn first_position(&self) -> u64 {
         self.first
     }
 
@@ -289,23 +291,23 @@ impl Class {
     pub fn detach(&mut self, slot: u32, position: u64) -> bool {
         self.slots[slot as usize] = Slot::default();
         self.free.push(slot);
-        if position == self.end() {
+        if position == self.end_position() {
             self.caught_up -= 1;
         }
         self.watchers -= 1;
-        self.shrink();
+        self.clear_log_if_read();
         self.watchers == 0
     }
 
     /// Moves a watcher from one position to a later one.
     pub fn advance(&mut self, from: u64, to: u64) {
-        if from != to && to == self.end() {
+        if from != to && to == self.end_position() {
             self.caught_up += 1;
-            self.shrink();
+            self.clear_log_if_read();
         }
     }
 
-    fn shrink(&mut self) {
+    fn clear_log_if_read(&mut self) {
         if self.caught_up == self.watchers && !self.log.is_empty() {
             self.first += self.log.len() as u64;
             self.log = VecDeque::new();
@@ -393,12 +395,12 @@ impl Classes {
         self.by_identity.remove(&class.selection.identity());
         match &class.home {
             IndexKey::All => self.all.retain(|one| *one != id),
-            IndexKey::Namespace(namespace) => remove(&mut self.by_namespace, namespace, id),
-            IndexKey::Name(name) => remove(&mut self.by_name, name, id),
-            IndexKey::Field(index, value) => remove(&mut self.by_field[*index], value, id),
+            IndexKey::Namespace(namespace) => remove_from_index(&mut self.by_namespace, namespace, id),
+            IndexKey::Name(name) => remove_from_index(&mut self.by_name, name, id),
+            IndexKey::Field(index, value) => remove_from_index(&mut self.by_field[*index], value, id),
             IndexKey::Label(key, value) => {
                 if let Some(values) = self.by_label.get_mut(key) {
-                    remove(values, value, id);
+                    remove_from_index(values, value, id);
                     if values.is_empty() {
                         self.by_label.remove(key);
                     }
@@ -424,7 +426,7 @@ impl Classes {
         let before = found.len();
         for state in stored.iter().flatten() {
             for (field, values) in self.indexed.iter().zip(&self.by_field).filter(|(_, values)| !values.is_empty()) {
-                if let Some(ids) = values.get(&*state.selectable(field)) {
+                if let Some(ids) = values.get(&*state.selectable_value(field)) {
                     found.extend_from_slice(ids);
                 }
             }
@@ -442,7 +444,7 @@ impl Classes {
     }
 }
 
-fn remove(index: &mut HashMap<Str, Vec<u32>>, key: &Str, id: u32) {
+fn remove_from_index(index: &mut HashMap<Str, Vec<u32>>, key: &Str, id: u32) {
     if let Some(ids) = index.get_mut(key) {
         ids.retain(|one| *one != id);
         if ids.is_empty() {

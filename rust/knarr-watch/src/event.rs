@@ -100,7 +100,7 @@ impl Entry {
     }
 
     /// The frame of this change for one encoding, if it has been created.
-    pub fn encoded(&self, kind: Kind, encoding: EncodingId) -> Option<Bytes> {
+    pub fn cached_frame(&self, kind: Kind, encoding: EncodingId) -> Option<Bytes> {
         let mut frames = std::iter::successors(self.frames.get(), |frame| frame.next.get());
         frames.find(|frame| frame.encoding == encoding && frame.kind == kind).map(|frame| frame.bytes.clone())
     }

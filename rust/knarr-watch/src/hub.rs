@@ -16,8 +16,8 @@ use parking_lot::{Mutex, RwLock};
 use crate::class::{Classes, Key};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::index::Index;
-use crate::occurrences::Occurrences;
-use crate::replays::Replays;
+use crate::occurrences::PositionIndex;
+use crate::replays::ReplayCache;
 use crate::ring::Ring;
 use crate::wheel::Wheel;
 use wake_queue::{PendingWake, WakeQueue};
@@ -87,13 +87,13 @@ pub(crate) struct Resource {
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
     /// Held while older changes are read.
     history_lock: Mutex<()>,
-    pub replays: Replays,
+    pub replays: ReplayCache,
 }
 
 pub(crate) struct State {
     pub ring: Ring,
     pub classes: Classes,
-    pub occurrences: Occurrences,
+    pub occurrences: PositionIndex,
     pub wheel: Wheel,
     /// The hub's revision when bookmarks were last requested.
     pub bookmarked: Revision,
@@ -162,7 +162,7 @@ impl Hub {
     }
 
     /// From now on, indexes the resource's keys by a selectable field, for [`Hub::select`].
-    pub fn index(&self, resource: ResourceId, field: &str) {
+    pub fn add_index(&self, resource: ResourceId, field: &str) {
         // Under the write lock no change is being dispatched. A change that is already stored but arrives later is
         // added twice.
         let resources = self.shared.resources.write();
@@ -173,7 +173,7 @@ impl Hub {
             *last += 1; // a prefix ends in a slash
         }
         let visited = self.shared.store.visit(KeySpace::Cluster, &resource.prefix, &end, None, &mut |key, record| {
-            index.change(key, Some(record), None);
+            index.apply_change(key, Some(record), None);
             true
         });
         // Go without the index if the store is unreadable. Lists fail in that case anyway.
@@ -193,7 +193,7 @@ impl Hub {
         let resource = self.shared.resource(resource);
         for _ in 0..SELECT_TRIES {
             // Read the revision before the index, so that the index has at least all changes up to that revision.
-            let seen = self.shared.seen();
+            let seen = self.shared.seen_revision();
             if seen >= at_least {
                 let state = resource.state.lock();
                 let index = state.index.as_ref().filter(|index| index.field() == field)?;
@@ -222,7 +222,7 @@ impl Hub {
 
     /// The encoding that `make` returns, cached under `identity`. A second call returns the same id without calling
     /// `make`.
-    pub fn encoding(&self, resource: ResourceId, identity: u64, make: impl FnOnce() -> Encoder) -> EncodingId {
+    pub fn register_encoding(&self, resource: ResourceId, identity: u64, make: impl FnOnce() -> Encoder) -> EncodingId {
         let resource = self.shared.resource(resource);
         let find = |encoders: &[(u64, Encoder)]| encoders.iter().position(|(known, _)| *known == identity);
         if let Some(index) = find(&resource.encoders.read()) {
@@ -241,20 +241,20 @@ impl Hub {
     pub fn changed_keys(&self, resource: ResourceId, from: Revision) -> (Revision, Option<Vec<Bytes>>) {
         let resource = self.shared.resource(resource);
         // Read the revision before the ring, so that the ring has all changes up to that revision.
-        let seen = self.shared.seen();
+        let seen = self.shared.seen_revision();
         let state = resource.state.lock();
         (seen, state.ring.since(from).map(|since| since.map(|(_, entry)| entry.key.clone()).collect()))
     }
 
     /// The newest revision whose changes watchers can see.
     pub fn revision(&self) -> Revision {
-        self.shared.seen()
+        self.shared.seen_revision()
     }
 
     /// The only timer of all watches. Call it once a second. It ends expired streams, marks due bookmarks (in the same
     /// second for one connection, spread over a minute for all) and removes old events from the rings.
     pub fn tick(&self) {
-        let now = self.shared.second();
+        let now = self.shared.now_seconds();
         let mut due = Vec::new();
         let mut unused = Vec::new(); // freed at the end, without a lock that writes wait for
         self.each_resource(|resource, state, _| {
@@ -269,7 +269,7 @@ impl Hub {
                         due.push((slot.turn, PendingWake::Bookmark(Arc::clone(resource), place)));
                     }
                     if !slot.expired {
-                        slot.set_next(now, self.shared.limits.bookmark_seconds);
+                        slot.schedule_next_wake(now, self.shared.limits.bookmark_seconds);
                         state.wheel.add(slot.next, place);
                     }
                 }
@@ -310,7 +310,7 @@ impl Hub {
             let mut state = resource.state.lock();
             self.shared.evict(&mut state.ring);
             // Read under the lock, so all changes up to this revision have reached the classes.
-            state.bookmarked = self.shared.seen();
+            state.bookmarked = self.shared.seen_revision();
             visit(&resource, &mut state, &mut wake);
             drop(state);
             self.shared.wakes.add(std::mem::take(&mut wake).into_iter().map(PendingWake::Change));
@@ -332,12 +332,12 @@ impl Shared {
         Arc::clone(self.resources.read().all[id.0 as usize].as_ref().unwrap_or(&self.gone))
     }
 
-    pub fn seen(&self) -> Revision {
+    pub fn seen_revision(&self) -> Revision {
         Revision(self.seen.load(Ordering::Acquire))
     }
 
     /// Whole seconds of the hub's clock.
-    pub fn second(&self) -> u32 {
+    pub fn now_seconds(&self) -> u32 {
         u32::try_from(self.clock.now().0 / 1_000_000_000).unwrap_or(u32::MAX - 4)
     }
 
@@ -354,7 +354,7 @@ impl Resource {
             state: Mutex::new(State {
                 ring: Ring::new(floor),
                 classes: Classes::new(indexed.iter().map(|field| Str::from(*field)).collect()),
-                occurrences: Occurrences::default(),
+                occurrences: PositionIndex::default(),
                 wheel: Wheel::default(),
                 bookmarked: floor,
                 index: None,
@@ -364,7 +364,7 @@ impl Resource {
             encoders: RwLock::default(),
             bookmark: Mutex::default(),
             history_lock: Mutex::default(),
-            replays: Replays::default(),
+            replays: ReplayCache::default(),
         }
     }
 
@@ -414,7 +414,7 @@ impl Resource {
         // If the ring has evicted entries meanwhile, prepending would leave a gap.
         if state.ring.floor() == floor {
             // Drop the caches keyed by position, because prepending reuses the positions of evicted entries.
-            state.occurrences = Occurrences::default();
+            state.occurrences = PositionIndex::default();
             state.classes.iter_mut().for_each(|class| class.matched = None);
             state.ring.prepend_history(older, from);
             shared.evict(&mut state.ring);
@@ -425,7 +425,7 @@ impl Resource {
         let mut state = self.state.lock();
         let State { ring, classes, index, candidates, .. } = &mut *state;
         if let Some(index) = index {
-            index.change(&change.key, change.record.as_deref(), change.previous.as_deref());
+            index.apply_change(&change.key, change.record.as_deref(), change.previous.as_deref());
         }
         let entry =
             Entry::new(change.revision, change.key.clone(), change.record.clone(), change.previous.clone(), now);
@@ -435,11 +435,11 @@ impl Resource {
         let key = Key::parse(&change.key[self.prefix.len()..]);
         let (new, old) = (change.record.as_deref(), change.previous.as_deref());
         classes.candidates(key, [new, old], candidates);
-        let states = crate::class::States::new(&entry);
+        let states = crate::class::DecodedChange::new(&entry);
         for id in candidates.iter() {
             let class = classes.get_mut(*id);
             if let Some(kind) = states.transition(key, &class.selection) {
-                class.push(position, ring.first(), kind, wake);
+                class.push(position, ring.first_position(), kind, wake);
             }
         }
     }

@@ -31,7 +31,7 @@ impl Index {
     }
 
     /// Updates the index for a change. Idempotent.
-    pub fn change(&mut self, key: &Bytes, new: Option<&Record>, old: Option<&Record>) {
+    pub fn apply_change(&mut self, key: &Bytes, new: Option<&Record>, old: Option<&Record>) {
         let (new, old) = (self.value(new), self.value(old));
         if new == old {
             return;
@@ -52,7 +52,7 @@ impl Index {
     /// Returns the record's value of the indexed field. Empty values yield None and are not indexed.
     fn value(&self, record: Option<&Record>) -> Option<Str> {
         let stored = stored::decode(&record?.value).ok()?;
-        let value = stored.selectable(&self.field);
+        let value = stored.selectable_value(&self.field);
         (!value.is_empty()).then(|| Str::from(&*value))
     }
 }

@@ -7,7 +7,7 @@ use knarr_value::selector::Labels;
 use knarr_value::stored::StoredRef;
 
 /// Maximum number of labels to search linearly before building a hash map.
-const SEARCHED_MAX: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 pub struct StoredLabels<'a> {
     pub stored: StoredRef<'a>,
@@ -25,7 +25,7 @@ impl Labels for StoredLabels<'_> {
     fn label(&self, key: &str) -> Option<&str> {
         if self.index.get().is_none() {
             let mut labels = self.stored.labels();
-            if let Some((_, value)) = labels.by_ref().take(SEARCHED_MAX).find(|(known, _)| *known == key) {
+            if let Some((_, value)) = labels.by_ref().take(LINEAR_SEARCH_MAX).find(|(known, _)| *known == key) {
                 return Some(value);
             }
             labels.next()?;

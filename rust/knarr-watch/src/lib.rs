@@ -37,4 +37,4 @@ pub use encoding::{EncodeJob, Worker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};
 pub use hub::{Hub, Limits, ResourceId};
 pub use labels::StoredLabels;
-pub use watcher::{Initial, WatchItem, WatchSpec, Watcher, owner};
+pub use watcher::{InitialObjects, WatchItem, WatchSpec, Watcher, hash_user};

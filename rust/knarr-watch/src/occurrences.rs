@@ -18,7 +18,7 @@ use crate::ring::Ring;
 const STALE_MIN: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct Occurrences {
+pub(crate) struct PositionIndex {
     by_field: HashMap<Str, Positions>,
     hasher: DefaultHashBuilder,
 }
@@ -30,18 +30,19 @@ struct Positions {
     by_hash: BTreeSet<(u64, u64)>,
 }
 
-impl Occurrences {
+impl PositionIndex {
     /// Returns the sorted positions, from `start` on, of the changes in which a field has this value. Hash collisions
     /// may add others. `prefix` is the length of the resource's key prefix.
     pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
-        if start == ring.end() {
+        if start == ring.end_position() {
             return Vec::new();
         }
         let known = self.by_field.entry(Str::from(field)).or_default();
-        if known.covered.end < ring.first() {
+        if known.covered.end < ring.first_position() {
             *known = Positions { covered: start..start, by_hash: BTreeSet::new() };
         }
-        for (position, entry) in ring.range(start..known.covered.start).chain(ring.range(known.covered.end..ring.end()))
+        for (position, entry) in
+            ring.range(start..known.covered.start).chain(ring.range(known.covered.end..ring.end_position()))
         {
             let key = Key::parse(&entry.key[prefix..]);
             let mut add = |value: &str| known.by_hash.insert((self.hasher.hash_one(value), position));
@@ -55,10 +56,10 @@ impl Occurrences {
                 }
             }
         }
-        known.covered = known.covered.start.min(start)..ring.end();
+        known.covered = known.covered.start.min(start)..ring.end_position();
         if known.by_hash.len() > 4 * ring.len() + STALE_MIN {
-            known.by_hash.retain(|(_, position)| *position >= ring.first());
-            known.covered.start = known.covered.start.max(ring.first());
+            known.by_hash.retain(|(_, position)| *position >= ring.first_position());
+            known.covered.start = known.covered.start.max(ring.first_position());
         }
         let hash = self.hasher.hash_one(value);
         known.by_hash.range((hash, start)..=(hash, u64::MAX)).map(|(_, position)| *position).collect()
@@ -66,6 +67,6 @@ impl Occurrences {
 
     /// Drops the indexes whose positions have all been evicted from the ring.
     pub fn remove_evicted(&mut self, ring: &Ring) {
-        self.by_field.retain(|_, known| known.covered.end > ring.first());
+        self.by_field.retain(|_, known| known.covered.end > ring.first_position());
     }
 }

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use crate::event::{Entry, Kind};
 
-const KEPT_MAX: usize = 4;
+const CACHED_REPLAYS_MAX: usize = 4;
 /// How long a replay is cached after its last use.
-const KEPT_SECONDS: u32 = 5;
+const REPLAY_TTL_SECONDS: u32 = 5;
 
 /// The events of one selection in a range of revisions, both ends included.
 pub(crate) struct Replay {
@@ -29,12 +29,12 @@ struct CachedReplay {
 }
 
 #[derive(Default)]
-pub(crate) struct Replays {
+pub(crate) struct ReplayCache {
     /// Least recently used first. The lock is held during a history read, so only one thread reads at a time.
     kept: Mutex<Vec<CachedReplay>>,
 }
 
-impl Replays {
+impl ReplayCache {
     /// Returns a cached replay that covers the range, or calls `read`. `now` is in seconds of the hub's clock.
     pub fn get(
         &self,
@@ -49,7 +49,7 @@ impl Replays {
             Some(replay) => replay,
             None => Arc::new(read()?),
         };
-        if kept.len() == KEPT_MAX {
+        if kept.len() == CACHED_REPLAYS_MAX {
             kept.remove(0);
         }
         kept.push(CachedReplay { selection, used: now, replay: Arc::clone(&replay) });
@@ -58,6 +58,6 @@ impl Replays {
 
     pub fn take_unused(&self, now: u32) -> Vec<Arc<Replay>> {
         let Some(mut kept) = self.kept.try_lock() else { return Vec::new() };
-        kept.extract_if(.., |one| now.saturating_sub(one.used) > KEPT_SECONDS).map(|one| one.replay).collect()
+        kept.extract_if(.., |one| now.saturating_sub(one.used) > REPLAY_TTL_SECONDS).map(|one| one.replay).collect()
     }
 }

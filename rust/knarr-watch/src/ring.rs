@@ -33,11 +33,11 @@ impl Ring {
         Self { entries: VecDeque::new(), first: FIRST_POSITION, floor, bytes: 0 }
     }
 
-    pub fn first(&self) -> u64 {
+    pub fn first_position(&self) -> u64 {
         self.first
     }
 
-    pub fn end(&self) -> u64 {
+    pub fn end_position(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
@@ -102,7 +102,7 @@ impl Ring {
 
     /// Positions and entries with a revision greater than `from`. `None` if some of them were evicted.
     pub fn since(&self, from: Revision) -> Option<impl Iterator<Item = (u64, &Arc<Entry>)>> {
-        Some(self.range(self.position_after(from)?..self.end()))
+        Some(self.range(self.position_after(from)?..self.end_position()))
     }
 
     /// Returns the entries at these positions, skipping evicted positions.

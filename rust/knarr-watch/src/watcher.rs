@@ -36,7 +36,7 @@ const JOB_BYTES: usize = 128 << 10;
 
 /// The initial objects of a watch, read at `WatchSpec::from`.
 #[derive(Debug)]
-pub struct Initial {
+pub struct InitialObjects {
     pub objects: Vec<(Bytes, Arc<Record>)>,
     /// Send a bookmark with the annotation `k8s.io/initial-events-end` after them.
     pub bookmark: bool,
@@ -53,7 +53,7 @@ pub struct WatchSpec {
     pub changed: Option<ChangedFields>,
     /// Changes *after* this revision are delivered.
     pub from: Revision,
-    pub initial: Option<Initial>,
+    pub initial: Option<InitialObjects>,
     pub encoding: EncodingId,
     /// Another encoding for the first frame only (a Table contains its column definitions once).
     pub first_encoding: Option<EncodingId>,
@@ -67,7 +67,7 @@ pub struct WatchSpec {
 }
 
 /// Hashes a user name, to find that user's watches. Collisions are possible.
-pub fn owner(user: &str) -> u32 {
+pub fn hash_user(user: &str) -> u32 {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);
     hasher.finish() as u32
@@ -143,23 +143,23 @@ impl Watcher {
             fields: spec.fields,
             changed: spec.changed,
         };
-        let (now, bookmark_seconds) = (shared.second(), shared.limits.bookmark_seconds);
+        let (now, bookmark_seconds) = (shared.now_seconds(), shared.limits.bookmark_seconds);
         let deadline = now.saturating_add(spec.timeout_seconds.max(1));
         // Like Kubernetes, which sends the last bookmark two seconds before the end.
         let bookmarks = spec.bookmarks && spec.timeout_seconds > 2;
         let mut slot = Slot { bookmarks, deadline, turn: spec.turn, owner: spec.owner, taken: true, ..Slot::default() };
-        slot.set_next(now, bookmark_seconds);
+        slot.schedule_next_wake(now, bookmark_seconds);
         let next = slot.next;
         let (class, slot, position, forgotten) = {
             let mut state = resource.state.lock();
             let forgotten = state.forgotten;
             let class = state.classes.find_or_create(selection);
             let joined = state.classes.get_mut(class);
-            let (slot, end) = (joined.attach(slot), joined.end());
+            let (slot, end) = (joined.attach(slot), joined.end_position());
             state.wheel.add(next, (class, slot));
             (class, slot, end, forgotten)
         };
-        let initial = spec.initial.map(|Initial { objects, bookmark }| {
+        let initial = spec.initial.map(|InitialObjects { objects, bookmark }| {
             let largest = objects.iter().map(|(_, record)| record.value.len()).max().unwrap_or(0);
             Box::new(InitialState { objects: objects.into_iter(), largest, bookmark })
         });
@@ -228,7 +228,7 @@ impl Watcher {
             }
             if let Some(oldest) = self.lost {
                 self.ended = true;
-                return Poll::Ready(Some(self.expired(oldest)));
+                return Poll::Ready(Some(self.encode_expired(oldest)));
             }
             let mut converted = None;
             if let Some(converting) = self.converting.as_deref_mut().filter(|_| !self.pending.is_empty()) {
@@ -245,7 +245,7 @@ impl Watcher {
                 }
             }
             if let Some((entry, kind)) = self.pop() {
-                match self.frame(entry, kind, converted) {
+                match self.encode_event(entry, kind, converted) {
                     Some(frame) => return Poll::Ready(Some(WatchItem::Frame(frame))),
                     None => continue,
                 }
@@ -259,7 +259,7 @@ impl Watcher {
             match self.read_events(cx) {
                 ReadOutcome::Some => {}
                 ReadOutcome::Nothing => return Poll::Pending,
-                ReadOutcome::Bookmark(revision) => return Poll::Ready(Some(self.bookmark(revision))),
+                ReadOutcome::Bookmark(revision) => return Poll::Ready(Some(self.encode_bookmark(revision))),
                 ReadOutcome::Over => {
                     self.ended = true;
                     return Poll::Ready(None);
@@ -267,7 +267,7 @@ impl Watcher {
                 ReadOutcome::Lost => {
                     if let Err(oldest) = self.resume() {
                         self.ended = true;
-                        return Poll::Ready(Some(self.expired(oldest)));
+                        return Poll::Ready(Some(self.encode_expired(oldest)));
                     }
                 }
             }
@@ -287,10 +287,10 @@ impl Watcher {
     }
 
     /// Returns the event's frame, or None if a worker job was started to encode it.
-    fn frame(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
+    fn encode_event(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
         let encoding = self.next_encoding();
         let (kind, object) = converted.map_or((kind, None), |(kind, object)| (kind, Some(object)));
-        if let Some(frame) = entry.encoded(kind, encoding) {
+        if let Some(frame) = entry.cached_frame(kind, encoding) {
             return Some(frame);
         }
         let (encoder, bytes) = (self.resource.encoder(encoding), entry.object_bytes());
@@ -306,18 +306,18 @@ impl Watcher {
         self.job = self.worker.as_ref().map(|worker| Box::new(Encoding::Running(worker(job))));
     }
 
-    fn control(&mut self, kind: Kind, revision: Revision) -> WatchItem {
+    fn encode_control_frame(&mut self, kind: Kind, revision: Revision) -> WatchItem {
         let encoding = self.next_encoding();
         let event = HubEvent { kind, key: b"", record: None, previous: None, revision, oldest: Revision(0) };
         WatchItem::Frame(self.resource.encoder(encoding)(&event))
     }
 
-    fn bookmark(&mut self, revision: Revision) -> WatchItem {
+    fn encode_bookmark(&mut self, revision: Revision) -> WatchItem {
         let encoding = self.next_encoding();
         WatchItem::Bookmark(self.resource.bookmark(encoding, revision))
     }
 
-    fn expired(&mut self, oldest: Revision) -> WatchItem {
+    fn encode_expired(&mut self, oldest: Revision) -> WatchItem {
         let event =
             HubEvent { kind: Kind::Expired, key: b"", record: None, previous: None, revision: self.last, oldest };
         WatchItem::End(self.resource.encoder(self.encoding)(&event))
@@ -337,17 +337,17 @@ impl Watcher {
         if bytes > INLINE_BYTES_MAX {
             let objects: Vec<_> = initial.objects.by_ref().take(count).collect();
             let encoders = [self.next_encoding(), self.encoding].map(|encoding| self.resource.encoder(encoding));
-            let encode = move |(at, (key, record)): (usize, _)| added(&encoders[at.min(1)], key, record);
+            let encode = move |(at, (key, record)): (usize, _)| encode_added(&encoders[at.min(1)], key, record);
             self.start_job(Box::new(move || objects.into_iter().enumerate().map(encode).collect()));
             return None;
         }
         if let Some((key, record)) = initial.objects.next() {
             let encoding = self.next_encoding();
-            return Some(WatchItem::Frame(added(&self.resource.encoder(encoding), key, record)));
+            return Some(WatchItem::Frame(encode_added(&self.resource.encoder(encoding), key, record)));
         }
         let bookmark = initial.bookmark;
         self.initial = None;
-        bookmark.then(|| self.control(Kind::InitialEventsEnd, from))
+        bookmark.then(|| self.encode_control_frame(Kind::InitialEventsEnd, from))
     }
 
     /// Reads the next events or registers the waker, under one lock, so that no event is missed in between.
@@ -358,7 +358,7 @@ impl Watcher {
         let class = classes.get_mut(self.class);
         let slot = &class.slots[self.slot as usize];
         // Send a final bookmark before ending, so that the client's next watch has little to catch up on.
-        let last_bookmark = slot.bookmark_due && self.backlog.is_none() && self.position == class.end();
+        let last_bookmark = slot.bookmark_due && self.backlog.is_none() && self.position == class.end_position();
         if slot.expired && !last_bookmark {
             return ReadOutcome::Over;
         }
@@ -384,7 +384,7 @@ impl Watcher {
             }
             None => {
                 let start = self.position;
-                lost = start < class.first();
+                lost = start < class.first_position();
                 while !lost
                     && self.pending.len() < BATCH
                     && let Some((position, kind)) = class.get(self.position)
@@ -403,7 +403,7 @@ impl Watcher {
             }
         }
         if !self.pending.is_empty() {
-            self.count_taken();
+            self.advance_resume_point();
             self.pending.reverse();
             return ReadOutcome::Some;
         }
@@ -414,7 +414,7 @@ impl Watcher {
             return ReadOutcome::Some;
         }
         // All events are delivered and the lock is held, so the watcher can advance to the hub's revision.
-        let (seen, told) = (self.shared.seen(), self.last);
+        let (seen, told) = (self.shared.seen_revision(), self.last);
         if seen > self.last {
             self.last = seen;
             self.last_count = 0;
@@ -428,7 +428,7 @@ impl Watcher {
         ReadOutcome::Nothing
     }
 
-    fn count_taken(&mut self) {
+    fn advance_resume_point(&mut self) {
         for (entry, _) in &self.pending {
             if entry.revision == self.last {
                 self.last_count += 1;
@@ -441,7 +441,7 @@ impl Watcher {
 }
 
 /// The frame of an initial object.
-fn added(encoder: &Encoder, key: Bytes, record: Arc<Record>) -> Bytes {
+fn encode_added(encoder: &Encoder, key: Bytes, record: Arc<Record>) -> Bytes {
     let (revision, record) = (record.mod_revision, Some(&record));
     encoder(&HubEvent { kind: Kind::Added, key: &key, record, previous: None, revision, oldest: Revision(0) })
 }

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use knarr_base::{Clock, Instant, Revision, WallTime};
 use knarr_store::{KeySpace, MemoryStore, Op, Store, Txn};
 use knarr_value::{FieldSelector, LabelSelector, Str, stored, value};
-use knarr_watch::{Encoder, EncodingId, Hub, Initial, Kind, Limits, ResourceId, WatchItem, WatchSpec, Watcher, owner};
+use knarr_watch::{
+    Encoder, EncodingId, Hub, InitialObjects, Kind, Limits, ResourceId, WatchItem, WatchSpec, Watcher, hash_user,
+};
 use proptest::prelude::*;
 
 #[derive(Default)]
@@ -163,13 +165,13 @@ impl World {
         let limits = Limits { ring_bytes_max, ring_age_seconds_max: 3600, bookmark_seconds: 2 };
         let hub = Hub::new(Arc::clone(&store) as Arc<dyn Store>, Arc::clone(&clock) as Arc<dyn Clock>, limits);
         let resource = hub.register(Bytes::from_static(b"core/pods/"), &["spec.nodeName"]);
-        hub.index(resource, "spec.nodeName");
+        hub.add_index(resource, "spec.nodeName");
         let made = Arc::new(AtomicU64::new(0));
-        let encoding = hub.encoding(resource, 1, || encoder(Arc::clone(&made)));
+        let encoding = hub.register_encoding(resource, 1, || encoder(Arc::clone(&made)));
         Self { store, clock, hub, resource, encoding, made }
     }
 
-    fn watch(&self, selects: &Selects, from: u64, initial: Option<Initial>) -> Watcher {
+    fn watch(&self, selects: &Selects, from: u64, initial: Option<InitialObjects>) -> Watcher {
         let labels = match (selects.color, selects.not_color) {
             (None, _) => LabelSelector::everything(),
             (Some(color), false) => LabelSelector::parse(&format!("color=c{color}")).expect("selector"),
@@ -377,7 +379,7 @@ fn the_initial_state_ends_with_its_bookmark_and_goes_on_without_a_gap() {
     let at = world.put("core/pods/ns0/b", object(2, 2));
     let (page, revision) = world.store.range(KeySpace::Cluster, b"core/pods/", b"core/pods0", None, 0).expect("range");
     let later = world.put("core/pods/ns0/a", object(0, 0));
-    let initial = Initial { objects: page.records, bookmark: true };
+    let initial = InitialObjects { objects: page.records, bookmark: true };
     let mut watcher = world.watch(&all(), revision.0, Some(initial));
     let got: Vec<_> = std::iter::from_fn(|| next(&mut watcher)).collect();
     assert_eq!(got[0], format!("Added core/pods/ns0/a {} c1,n1", at - 1));
@@ -467,7 +469,7 @@ fn only_the_owner_gets_the_requested_bookmarks() {
     let from = world.store.revision(KeySpace::Cluster).0;
     let mut watcher = world.watch(&all(), from, None);
     assert_eq!(next(&mut watcher), None);
-    world.hub.send_bookmarks(owner("somebody"));
+    world.hub.send_bookmarks(hash_user("somebody"));
     assert_eq!(next(&mut watcher), None);
     world.hub.send_bookmarks(0);
     assert_eq!(next(&mut watcher), Some(format!("Bookmark  {from} ")));
@@ -554,7 +556,7 @@ fn an_index_can_be_read_while_changes_arrive() {
     let clock = Arc::new(Looking::default());
     let hub = Arc::new(Hub::new(store.clone(), clock.clone(), Limits::default()));
     let resource = hub.register(Bytes::from_static(b"core/pods/"), &["spec.nodeName"]);
-    hub.index(resource, "spec.nodeName");
+    hub.add_index(resource, "spec.nodeName");
     assert!(clock.at.set((Arc::downgrade(&hub), resource)).is_ok());
     for pod in 0..3 {
         let put =

@@ -44,7 +44,7 @@ async def test_state_and_driver_survive_an_upgrade_but_not_a_reboot(
         assert (await runtime.sandbox(sandbox)).ready and all(marker.exists() for marker in markers)
 
         await runtime.stop_sandbox(sandbox)
-        await asyncio.to_thread(Containerd(config_for(tmp_path)).end_shims)
+        await asyncio.to_thread(Containerd(config_for(tmp_path)).kill_shims)
         (directory / "boot-id").write_text("an earlier boot")
         assert await restart(tmp_path) == "systemd"
         assert not (await runtime.sandbox(sandbox)).ready and not any(marker.exists() for marker in markers)

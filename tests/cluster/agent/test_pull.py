@@ -21,7 +21,7 @@ import pytest
 from knarr.agent.images.registries import FILE
 from knarr.agent.runtime import SandboxSpec
 from knarr.cluster.pki.host_certificates import ensure_authority
-from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
 
 from tests.cluster.agent.node import TestNode, images, own_containerd
 
@@ -106,7 +106,7 @@ def certificates(folder: Path) -> tuple[Path, Path]:
     """(a CA, a certificate for loopback with its key)"""
     authority, ca_key = ensure_authority(folder)
     key = make_key()
-    made = sign(Leaf("server", "registry", names=("127.0.0.1",)), key.public_key(), authority, ca_key)
+    made = sign(CertificateSpec("server", "registry", names=("127.0.0.1",)), key.public_key(), authority, ca_key)
     server = folder / "server.pem"
     server.write_bytes(made.public_bytes(PEM) + pem_of_key(key))
     return folder / "ca.crt", server

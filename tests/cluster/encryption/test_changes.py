@@ -85,7 +85,7 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
         second.manager.enable()
     first.stop()
     first.start()
-    eventually(lambda: second.store.standing()["level"] == manager.LEVEL)
+    eventually(lambda: second.store.standing()["level"] == manager.ENCRYPTION_FEATURE_LEVEL)
     assert second.manager.enable()
     old = second.finished()["key"]
     assert [holders(each.directory, PLAIN) for each in group] == [[], [], []]
@@ -112,7 +112,7 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
 def test_enabling_finds_what_backups_leave_and_waits_for_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     paths, attempts, locked = Paths(tmp_path), [], manager._try_lock
     monkeypatch.setattr(manager, "_try_lock", lambda path: attempts.append(path) or locked(path))
-    draft, scratch = snapshots.draft_of(paths.backups / "killed.tar"), paths.snapshot_scratch
+    draft, scratch = snapshots.temp_path_of(paths.backups / "killed.tar"), paths.snapshot_scratch
     draft.parent.mkdir()
     scratch.mkdir(parents=True)
     member = Member(tmp_path).start()

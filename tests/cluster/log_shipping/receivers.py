@@ -21,7 +21,7 @@ from knarr._core import LogFilter, LogStore
 from knarr.agent.log_store.shipping import Shipper, create_shippers
 from knarr.agent.log_store.sources import LogSource
 from knarr.cluster.pki.host_certificates import ensure_authority
-from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
 from knarr.kits.tasks import TaskHealth, TaskSet
 from knarr.logs import credentials as log_credentials
 from knarr.logs.query import LogQuery
@@ -43,7 +43,7 @@ def program(name: str) -> str:
 
 def certificates(directory: Path) -> None:
     """ca.crt, and tls.crt with tls.key for a server on 127.0.0.1 and for clients."""
-    key, leaf = make_key(), Leaf("tls", "receiver", names=("127.0.0.1",), both=True)
+    key, leaf = make_key(), CertificateSpec("tls", "receiver", names=("127.0.0.1",), both=True)
     (directory / "tls.crt").write_bytes(sign(leaf, key.public_key(), *ensure_authority(directory)).public_bytes(PEM))
     (directory / "tls.key").write_bytes(pem_of_key(key))
 

@@ -38,7 +38,7 @@ fn as_rule(source: &str) {
     let variable = |name, optional| Variable { name, decl: ROOT.clone(), optional };
     let variables = [variable("self", false), variable("oldSelf", true)];
     let Ok(expression) = Expression::compile(source, &variables) else { return };
-    let read = |name| Val::read(RULE_DATA.get(name).unwrap(), &ROOT).unwrap();
+    let read = |name| Val::from_typed_json(RULE_DATA.get(name).unwrap(), &ROOT).unwrap();
     let evaluate = || {
         let outcome = expression.evaluate(vec![read("object"), Val::some(read("old"))], COST_MAX);
         (outcome.cost, outcome.value.err())

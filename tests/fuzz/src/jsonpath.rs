@@ -18,7 +18,7 @@ pub fn run(data: &[u8]) {
     let _ = unquote(text);
     for path in [JsonPath::parse(text), JsonPath::parse_template(text).ok()].into_iter().flatten() {
         // Only a column's search has a limit. The other one runs in the client of whoever wrote the template.
-        if let Some(first) = path.first(document) {
+        if let Some(first) = path.first_match(document) {
             assert!(std::ptr::eq(first, path.find(document, true).unwrap()[0][0]));
             let _ = path.find(document, false);
         }

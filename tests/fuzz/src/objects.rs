@@ -61,7 +61,7 @@ pub fn write(kind: &CompiledKind, mut body: Value, old: Option<&Value>, manager:
     body.remove_path(&["apiVersion"]);
     body.remove_path(&["kind"]);
     let mut object = kind.decode(body).ok()?.value;
-    kind.default(&mut object);
+    kind.apply_defaults(&mut object);
     if let Some(manager) = manager {
         object = ownership::update(Schema::new(&TYPES, kind.type_id), old, object, manager, NOW);
     }
@@ -87,7 +87,7 @@ pub fn write(kind: &CompiledKind, mut body: Value, old: Option<&Value>, manager:
 
 /// An object that can be stored but not read would make every list of its kind fail.
 fn assert_readable(kind: &CompiledKind, object: &Value) {
-    let record = stored::from_value("v1", object, &kind.selectable(object));
+    let record = stored::from_value("v1", object, &kind.selectable_values(object));
     let read = stored::to_value(&record, 7).unwrap();
     assert!(equal(&read, object), "stored as {read}, but was {object}");
     json::parse(format!(r#"{{"items":[{object}]}}"#).as_bytes()).unwrap();

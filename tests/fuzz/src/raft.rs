@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{File, MemberId, Net, SeededRng};
-use knarr_raft::{Change, Group, Hello, Identity, LogOptions, Member, Membership, Options, Piece};
+use knarr_raft::{Change, Group, Hello, Identity, LogOptions, Member, Membership, Options, SnapshotPiece};
 use knarr_sim::SimDisk;
 use prost::Message;
 
@@ -42,7 +42,7 @@ impl Net for Outbox {
 }
 
 pub fn run(data: &[u8]) {
-    let _ = (Hello::decode(data), Piece::decode(data), Identity::decode(data));
+    let _ = (Hello::decode(data), SnapshotPiece::decode(data), Identity::decode(data));
     let disk = new_disk();
     let (mut group, mut outbox) = (open(&disk, 1), Outbox::default());
     for record in records(data) {

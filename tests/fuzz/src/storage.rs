@@ -37,7 +37,7 @@ pub fn run(data: &[u8]) {
         [ENTRIES, rest @ ..] => apply_and_restore(rest),
         [STORED_OBJECT, rest @ ..] => {
             let Ok(record) = stored::decode(rest) else { return };
-            let _ = (record.labels().count(), record.owners().count(), record.uid(), record.selectable("spec.a"));
+            let _ = (record.labels().count(), record.owners().count(), record.uid(), record.selectable_value("spec.a"));
             let _ = stored::to_value_without_managed_fields(rest, 1);
         }
         _ => {}
@@ -96,7 +96,7 @@ fn apply_and_restore(data: &[u8]) {
     for entry in records(data) {
         let _ = machine.apply(LogIndex(machine.applied().0 + 1), Term(1), Bytes::copy_from_slice(entry));
     }
-    assert_eq!(machine.digest(), machine.audit());
+    assert_eq!(machine.digest(), machine.recompute_digest());
     let history = |machine: &Machine| machine.history(SPACE, Revision(machine.compacted(SPACE).0 + 1));
     let before = history(&machine);
     machine.maintain(|space| machine.revision(space));
@@ -104,7 +104,7 @@ fn apply_and_restore(data: &[u8]) {
     assert_eq!(history(&restored), before);
 }
 
-fn pages(machine: &Machine, pin: &knarr_store::Pin) -> Vec<Bytes> {
+fn pages(machine: &Machine, pin: &knarr_store::SnapshotPin) -> Vec<Bytes> {
     let mut pages = Vec::new();
     let collect = |page: Vec<u8>| {
         pages.push(page.into());
@@ -146,11 +146,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     assert_eq!(snapshot.index.0, SNAPSHOT_INDEX);
     SnapshotWriter::new(&*disk, &snapshot).unwrap().finish().unwrap();
     // Before the first page and after it are a length and a checksum.
-    let file = disk.bytes(&snapshot_name());
+    let file = disk.file_bytes(&snapshot_name());
     let mut plain = vec![file[8..file.len() - 8].to_vec()];
     plain.extend(pages(replica.machine(), &pin).iter().map(|page| zstd::decode_all(&page[..]).unwrap()));
 
-    let log = disk.bytes(SEGMENT);
+    let log = disk.file_bytes(SEGMENT);
     let used = |sector: &[u8]| sector.iter().rposition(|byte| *byte != 0).map(|last| sector[4..=last].to_vec());
     let entries = (1..).zip(commands()).map(|(sequence, command)| {
         let mut batch = Batch::new(MemberId(1), 1, 0);

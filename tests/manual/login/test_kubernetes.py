@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from knarr.cluster.config import settle
+from knarr.cluster.config import resolve_config
 from knarr.cluster.pki.prepare import prepare
 
 from tests.support.clusters import Cluster, eventually, free_port, run
@@ -29,7 +29,7 @@ def idp(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Provider]:
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """With the certificates of a knarr cluster, so that the same client works."""
     made = tmp_path_factory.mktemp("kubernetes")
-    prepare(settle(str(made), {"node_name": "a", "node_ip": "127.0.0.1"}))
+    prepare(resolve_config(str(made), {"node_name": "a", "node_ip": "127.0.0.1"}))
     return made
 
 

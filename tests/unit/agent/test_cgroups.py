@@ -9,14 +9,14 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.agent.host import slices
-from knarr.agent.host.cgroups import Cgroups, parent_path
-from knarr.agent.host.pid_shares import BURST, PidShares, divide
+from knarr.agent.host.cgroups import Cgroups, pod_cgroup_path
+from knarr.agent.host.pid_shares import BURST, PidShares, compute_pid_limits
 from knarr.agent.node.qos_cgroups import QosGroups
 from knarr.agent.runtime import Limits
 from knarr.kits.tasks import Latch
 
 LIMITS = Limits(cpu_shares=102, cpu_quota=20_000, cpu_period=100_000, memory=64 << 20)
-POD = parent_path("id", "Burstable", "uid-1")
+POD = pod_cgroup_path("id", "Burstable", "uid-1")
 
 
 def emptied(folder: Path) -> None:
@@ -122,7 +122,7 @@ def test_with_the_systemd_driver_systemd_manages_the_groups(tmp_path: Path, monk
     units = tmp_path / "system"
     units.mkdir()
     cgroups, unit = version_2(tmp_path), "knarrid-burstable-poduid_1.slice"
-    path = parent_path("id", "Burstable", "uid-1", "systemd")
+    path = pod_cgroup_path("id", "Burstable", "uid-1", "systemd")
     assert path == f"/knarrid.slice/knarrid-burstable.slice/{unit}"
     cgroups.create(path, LIMITS, 50)
     limits = "CPUWeight=4 CPUQuota=20% MemoryMax=67108864 TasksMax=50"
@@ -143,14 +143,14 @@ def test_a_namespace_that_forks_without_end_leaves_process_ids_for_the_others(po
     namespaces = {f"p{n}": "greedy" for n in range(pod_count)} | {"modest": "other"}
     used = dict.fromkeys(namespaces, 10)
     for _ in range(5):
-        limits = divide(30_000, namespaces, used)
+        limits = compute_pid_limits(30_000, namespaces, used)
         used = limits | {"modest": 10}
     assert 26_000 < sum(used.values()) < 27_000 and limits["modest"] > 2500
 
 
 def test_each_pod_of_a_full_node_can_start_many_threads_at_once() -> None:
     namespaces = {f"p{n}": "only" for n in range(110)}
-    assert set(divide(30_000, namespaces, dict.fromkeys(namespaces, 50)).values()) == {50 + BURST}
+    assert set(compute_pid_limits(30_000, namespaces, dict.fromkeys(namespaces, 50)).values()) == {50 + BURST}
 
 
 @pytest.mark.parametrize(("pod_max", "first", "later"), [(None, BURST, 7000), (50, 50, 50)])

@@ -119,7 +119,7 @@ def test_shims_that_containerd_forgot_are_ended_with_their_sockets_and_no_others
         socket_of(each).touch()
     forgotten, other = shim(ours), shim(theirs)
     try:
-        ours.end_shims()
+        ours.kill_shims()
         assert forgotten.wait(DEADLINE_SECONDS) == -9
         assert other.poll() is None
         assert not socket_of(ours).exists() and socket_of(theirs).exists()

@@ -47,11 +47,11 @@ async def test_a_pod_counts_only_when_its_volume_has_a_token_of_the_new_key(monk
     server.key_id = ""
     assert (await tokens.get(early.pod, "", 3600)).value == old.value
     with pytest.raises(AgentError, match=r"the pods ns/early\n"):
-        await subject.tokens_written("new")
+        await subject.wait_for_renewed_tokens("new")
 
     server.key_id = "new"
     await tokens.get(early.pod, "", 3600)
-    await subject.tokens_written("new")
+    await subject.wait_for_renewed_tokens("new")
     late.has_refreshed = lambda _volume: False
     with pytest.raises(AgentError, match=r"the pods ns/late\n"):
-        await subject.tokens_written("new")
+        await subject.wait_for_renewed_tokens("new")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 
 import pytest
-from knarr.agent.images.pull import credentials, default_policy, default_tag
+from knarr.agent.images.pull import credentials, default_policy, with_default_tag
 
 
 @pytest.mark.parametrize(
@@ -18,12 +18,12 @@ from knarr.agent.images.pull import credentials, default_policy, default_tag
     ],
 )
 def test_image_references(image: str, tagged: str, policy: str) -> None:
-    assert (default_tag(image), default_policy(image)) == (tagged, policy)
+    assert (with_default_tag(image), default_policy(image)) == (tagged, policy)
 
 
 def test_a_bad_image_reference_is_refused() -> None:
     with pytest.raises(ValueError, match="couldn't parse image name"):
-        default_tag("UPPER/Case:tag")
+        with_default_tag("UPPER/Case:tag")
 
 
 def test_pull_secrets_match_by_registry_and_path() -> None:

@@ -16,7 +16,7 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr.agent import AgentError
 from knarr.agent.images.store import DockerStore
-from knarr.agent.images.sync import Entry, LoadedImages, LocalImages, entries, url_of, verify
+from knarr.agent.images.sync import Entry, LoadedImages, LocalImages, entries, node_server_url, verify
 from knarr.agent.images.sync_status import transfers_of
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
@@ -40,9 +40,9 @@ def test_a_node_is_asked_for_images_where_it_listens() -> None:
         "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
     }
-    assert url_of({"status": status}) == "https://10.0.0.1:10250"
-    assert url_of({"status": status | {"nodeInfo": {"containerRuntimeVersion": "hollow://1"}}}) == ""
-    assert url_of({}) == ""
+    assert node_server_url({"status": status}) == "https://10.0.0.1:10250"
+    assert node_server_url({"status": status | {"nodeInfo": {"containerRuntimeVersion": "hollow://1"}}}) == ""
+    assert node_server_url({}) == ""
 
 
 def test_an_archive_of_another_node_must_hold_the_image(tmp_path: Path) -> None:

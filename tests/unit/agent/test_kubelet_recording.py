@@ -23,7 +23,7 @@ from knarr.agent.pods.env import Sources
 from knarr.agent.pods.observed import Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.podspec import NodeFacts, every_container
 from knarr.agent.pods.resources import container_limits, pod_limits
-from knarr.agent.pods.status import RESIZE_CONDITIONS, Host, is_own, pod_status
+from knarr.agent.pods.status import RESIZE_CONDITIONS, Host, is_node_owned, pod_status
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.runtime.cri import container_config, sandbox_config
@@ -264,7 +264,7 @@ def cgroup_values(limits):
 def test_cgroups_have_kubelets_values_also_after_a_resize():
     found, count = [], 0
     for name, observation, _ in observations():
-        pod = resize.as_allocated(observation["pod"], resize.allocated_resources(observation["pod"]))
+        pod = resize.with_allocated_resources(observation["pod"], resize.allocated_resources(observation["pod"]))
         groups = {"cgroup": (observation, pod_limits(pod))}
         for container in every_container(pod):
             kubelet = observation.get("containers", {}).get(container["name"], {})
@@ -330,9 +330,9 @@ def test_the_runtimes_state_gives_kubelets_status_and_no_further_action():
         if "runtime" not in observation:
             continue
         expected, observed = observation["pod"]["status"], observed_of(observation)
-        foreign = [each for each in expected.get("conditions", ()) if not is_own(each)]
-        own = [each for each in before.get("conditions", ()) if is_own(each)]
-        pod = resize.as_allocated(observation["pod"], resize.allocated_resources(observation["pod"]))
+        foreign = [each for each in expected.get("conditions", ()) if not is_node_owned(each)]
+        own = [each for each in before.get("conditions", ()) if is_node_owned(each)]
+        pod = resize.with_allocated_resources(observation["pod"], resize.allocated_resources(observation["pod"]))
         pod = pod | {"status": before | {"conditions": [*own, *foreign]}}
         status = pod_status(pod, observed, Host((NODE_IP,)), seconds_or_zero(TIME))
         found += (

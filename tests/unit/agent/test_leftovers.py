@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from knarr.agent.node.leftovers import removal_arguments, remove_results
+from knarr.agent.node.leftovers import removal_arguments, remove_cni_results
 
 NETWORK = "knarr0"
 SHARED = """*nat
@@ -79,5 +79,5 @@ def test_what_libcni_remembers_of_pods_that_are_no_more_goes(tmp_path: Path) -> 
     there = known("knarr0-bbbb-eth0", NETWORK, str(tmp_path))
     loopback = known("cni-loopback-aaaa-lo", "cni-loopback", str(tmp_path / "none"))
     others = known("knarr0-x-cccc-eth0", "knarr0-x", str(tmp_path / "none"))
-    remove_results(NETWORK, tmp_path)
+    remove_cni_results(NETWORK, tmp_path)
     assert [each.exists() for each in (gone, loopback, there, others)] == [False, False, True, True]

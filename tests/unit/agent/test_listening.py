@@ -39,11 +39,11 @@ def test_the_names_of_logs_and_who_may_have_a_folder(tmp_path: Path, monkeypatch
     kubelet_directories.sync_log_links({name: target, "old.log": "/x"})
     kubelet_directories.sync_log_links({name: target})
     assert [path.name for path in tmp_path.iterdir()] == [name] and str((tmp_path / name).readlink()) == target
-    assert kubelet_directories.is_free(tmp_path) and kubelet_directories.is_free(tmp_path / "none"), (
+    assert kubelet_directories.has_no_files(tmp_path) and kubelet_directories.has_no_files(tmp_path / "none"), (
         "a dead link is nobody's"
     )
     (tmp_path / "file").touch()
-    assert not kubelet_directories.is_free(tmp_path)
+    assert not kubelet_directories.has_no_files(tmp_path)
 
 
 def test_log_links_of_another_kubelet_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 from knarr import _core
 from knarr.cluster.pki import host_certificates
-from knarr.kits.crypto.certificates import Leaf
+from knarr.kits.crypto.certificates import CertificateSpec
 
 from tests.support.polling import DEADLINE_SECONDS, eventually
 
@@ -21,8 +21,8 @@ UPGRADE = b"Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n"
 @pytest.fixture
 def node(tmp_path):
     """A function that sends a request and returns its socket, and one that returns the next call."""
-    host_certificates.ensure_leaf(
-        tmp_path, Leaf("node", "node", names=("127.0.0.1",)), *host_certificates.ensure_authority(tmp_path)
+    host_certificates.ensure_certificate(
+        tmp_path, CertificateSpec("node", "node", names=("127.0.0.1",)), *host_certificates.ensure_authority(tmp_path)
     )
     calls, tls = queue.Queue(), ssl.create_default_context(cafile=tmp_path / "ca.crt")
     files = (tmp_path / name for name in ("node.crt", "node.key", "ca.crt"))

@@ -142,4 +142,4 @@ def test_disk_io_and_swap_are_shown_only_if_the_kernel_counts_them(
 
 def test_the_machines_disks_are_those_in_use(tmp_path: Path) -> None:
     (tmp_path / "diskstats").write_text("   7 0 loop0 0 0 0 0 0 0 0 0 0 0 0\n 254 0 vda 10 1 20 2 30 3 40 4 0 5 6\n")
-    assert disk_io.of_machine(tmp_path / "diskstats") == {"/dev/vda": DiskIo("254:0", 10, 10240, 30, 20480)}
+    assert disk_io.read_machine_io(tmp_path / "diskstats") == {"/dev/vda": DiskIo("254:0", 10, 10240, 30, 20480)}

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.pods import limits
 from knarr.agent.pods.container_start import log_path
-from knarr.agent.pods.env import ConfigError, Sources, environment, linked_fields, service_variables
+from knarr.agent.pods.env import ConfigError, Sources, environment, service_link_fields, service_variables
 from knarr.agent.pods.probe_requests import RESPONSE_BYTES_MAX, http_get
 from knarr.agent.pods.probes import Target, run_probe
 from knarr.agent.pods.resources import pod_total
@@ -21,7 +21,7 @@ from knarr.agent.runtime._cri import cri_pb2
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.agent.volumes import Context, PodVolumes, Token
 from knarr.client.events import Event, Recorder
-from knarr.kits.shares import FairAmounts, FairSlots
+from knarr.kits.shares import FairBudget, FairSlots
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until
@@ -30,10 +30,10 @@ from tests.support.polling import until
 @pytest.fixture
 async def node(tmp_path, monkeypatch):
     pools = Pools()
-    pools.watches, pools.containers = FairAmounts(8, 2), FairAmounts(20, 5)
+    pools.watches, pools.containers = FairBudget(8, 2), FairBudget(20, 5)
     pools.post_start_hooks = FairSlots(4, 1)
     monkeypatch.setattr("knarr.agent.pods.manager.POLL_SECONDS", 0.02)
-    pools.object_bytes = FairAmounts(60_000, 15_000)
+    pools.object_bytes = FairBudget(60_000, 15_000)
     monkeypatch.setattr("knarr.agent.parts.Pools", lambda *_: pools)
     monkeypatch.setattr("knarr.agent.runtime.instrumented.CALLS_SHARE", 1)
     monkeypatch.setattr("knarr.agent.pods.worker.SHARE_RETRY_SECONDS", 0.05)
@@ -182,7 +182,7 @@ async def test_a_slow_scan_of_a_pods_files_does_not_delay_eviction_for_memory(tm
 
 async def test_the_files_of_a_namespace_have_a_share(tmp_path) -> None:
     pools, sources = Pools(), Sources({"m": {"data": {"k": "x" * 60_000}}})
-    pools.file_bytes = FairAmounts(400_000, 100_000)
+    pools.file_bytes = FairBudget(400_000, 100_000)
 
     def volumes(namespace, name):
         spec = {"containers": [], "volumes": [{"name": "v", "configMap": {"name": "m"}}]}
@@ -277,7 +277,7 @@ async def test_hooks_that_hang_delay_only_their_namespace(node, monkeypatch) -> 
 
 
 async def test_pods_beyond_the_share_of_memory_wait_without_a_copy(node) -> None:
-    node.agent.shared.pools.pod_bytes = FairAmounts(1 << 30, 2 * limits.WORKER_BYTES)
+    node.agent.shared.pools.pod_bytes = FairBudget(1 << 30, 2 * limits.WORKER_BYTES)
     for name in ("first", "second", "third"):
         node.run(name, {})
     await until_warned(node, "third", "memory for pod objects")
@@ -291,7 +291,7 @@ async def test_pods_beyond_the_share_of_memory_wait_without_a_copy(node) -> None
 
 async def test_any_number_of_rejected_pods_leaves_few_copies(node) -> None:
     pools = node.agent.shared.pools
-    pools.pod_bytes, pools.finished_pod_bytes = (FairAmounts(1 << 30, 3 * limits.WORKER_BYTES) for _ in range(2))
+    pools.pod_bytes, pools.finished_pod_bytes = (FairBudget(1 << 30, 3 * limits.WORKER_BYTES) for _ in range(2))
     for number in range(8):
         node.run(f"p{number}", {}, os={"name": "windows"})
     for number in range(8):
@@ -301,7 +301,7 @@ async def test_any_number_of_rejected_pods_leaves_few_copies(node) -> None:
 
 @pytest.mark.parametrize("grace", [0, 1])
 async def test_a_finished_pod_without_a_copy_keeps_its_logs_until_it_is_deleted(node, grace) -> None:
-    node.agent.shared.pools.finished_pod_bytes = FairAmounts(0, 0)
+    node.agent.shared.pools.finished_pod_bytes = FairBudget(0, 0)
     node.run("p", {}, restartPolicy="Never")
     await node.until_ready("p")
     [container] = await node.agent.runtime.containers()
@@ -346,5 +346,5 @@ async def test_a_probe_with_a_huge_command_is_not_run() -> None:
 def test_a_long_list_of_ports_is_kept_compressed_and_gives_the_same_variables() -> None:
     metadata = dict.fromkeys(("namespace", "name", "uid", "resourceVersion"), "x")
     service = {"metadata": metadata, "spec": {"clusterIP": "10.0.0.1", "ports": [{"port": n} for n in range(1, 99)]}}
-    kept = linked_fields(service)
+    kept = service_link_fields(service)
     assert isinstance(kept["spec"]["ports"], bytes) and service_variables([kept]) == service_variables([service])

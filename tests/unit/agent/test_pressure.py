@@ -54,7 +54,7 @@ def test_the_order_in_which_pods_go() -> None:
     ]
 
     def order(signal: str) -> list[str]:
-        return [usage.pod["metadata"]["name"] for usage in pressure.rank(signal, pods)]
+        return [usage.pod["metadata"]["name"] for usage in pressure.rank_for_eviction(signal, pods)]
 
     assert order(MEMORY) == ["greedy", "over", "important", "modest"]
     assert order("nodefs.available") == ["greedy", "over", "important", "modest"]
@@ -131,7 +131,7 @@ def test_an_annotation_does_not_protect_a_pod_from_eviction(annotation: str) -> 
 def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priority() -> None:
     many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
     other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)
-    ranked = pressure.rank(PIDS, [other, *many])
+    ranked = pressure.rank_for_eviction(PIDS, [other, *many])
     namespaces = pressure.NamespaceUsage(Counter(a=15, b=9))
     assert pressure.select_victims(ranked, namespaces, 100) == [*many, other]
     assert pressure.select_victims(ranked, namespaces, 1000) == [other, *many], "nobody hogs"

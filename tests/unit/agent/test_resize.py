@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from knarr.agent.pods import resize
-from knarr.agent.pods.admission import Demands
+from knarr.agent.pods.admission import PodRequirements
 from knarr.agent.runtime import Limits
 
 from tests.cluster.agent.node import TestNode
@@ -39,7 +39,7 @@ def pod(cpu: str, **status: Any) -> dict[str, Any]:
     ],
 )
 def test_what_hinders(cpu: str, taken: int, expected: tuple[str, str] | None) -> None:
-    others = [Demands((taken, 0, 0), frozenset())]
+    others = [PodRequirements((taken, 0, 0), frozenset())]
     assert resize.check_resize(pod(cpu), NODE, others) == expected
 
 
@@ -53,9 +53,9 @@ def test_an_agent_that_begins_anew_knows_what_was_given_from_the_status() -> Non
     wanted = pod("500m", containerStatuses=[entry])
     given = resize.allocated_resources(wanted)
     assert given["c"]["requests"]["cpu"] == "0.2"
-    seen = resize.as_allocated(wanted, given)
+    seen = resize.with_allocated_resources(wanted, given)
     assert seen["spec"]["containers"][0]["resources"] == given["c"] and wanted == pod("500m", containerStatuses=[entry])
-    assert resize.as_allocated(wanted, {"c": asks("0.5")}) is wanted
+    assert resize.with_allocated_resources(wanted, {"c": asks("0.5")}) is wanted
 
 
 def test_who_is_restarted_and_how_much_room_there_is_meanwhile() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.apiserver.aggregation.api_services import LOCAL, service_problem, with_availability
-from knarr.apiserver.aggregation.documents import from_legacy
+from knarr.apiserver.aggregation.documents import convert_legacy_resources
 from knarr.apiserver.aggregation.registration import local_api_services, plan_writes
 
 REFERENCE = {"namespace": "n", "name": "s", "port": 443}
@@ -50,7 +50,9 @@ def test_edits_of_local_api_services_are_undone_as_their_label_says() -> None:
 
 
 def test_a_subresource_without_a_parent_gets_one() -> None:
-    (pods,) = from_legacy([{"name": "pods/requests", "namespaced": True, "kind": "MetricValueList", "verbs": ["get"]}])
+    (pods,) = convert_legacy_resources(
+        [{"name": "pods/requests", "namespaced": True, "kind": "MetricValueList", "verbs": ["get"]}]
+    )
     assert (pods["resource"], pods["scope"], pods["subresources"][0]["subresource"]) == (
         "pods",
         "Namespaced",

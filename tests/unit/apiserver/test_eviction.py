@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from knarr import Client, Cluster
 from knarr.client import ApiError, TooManyRequests
-from knarr.client.errors import Forbidden, NotFound, of_status
+from knarr.client.errors import Forbidden, NotFound, error_from_status
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.sdk.sync import SyncClient
 
@@ -95,7 +95,7 @@ def test_a_budget_that_nobody_has_looked_at_allows_nothing(cluster: Cluster, cli
     pod(client, "a")
     budget(client, disruptionsAllowed=1, observedGeneration=0)
     response, status = post_eviction(cluster, "a")
-    error = of_status(status)
+    error = error_from_status(status)
     assert (response.status, response.headers["Retry-After"], error.message) == (429, "10", REFUSED)
     assert causes(error) == ["The disruption budget b is still being processed by the server."]
 

@@ -23,7 +23,7 @@ seconds = st.lists(st.integers(0, 20), max_size=30)
 def merged(streams, size):
     merger, result = Merger(streams), []
     left = {node: list(lines) for node, lines in streams.items()}
-    while starved := merger.starved():
+    while starved := merger.nodes_needing_input():
         for node in starved:
             batch, left[node] = left[node][:size], left[node][size:]
             merger.add(node, batch) if batch else merger.finish(node)

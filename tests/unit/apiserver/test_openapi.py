@@ -187,12 +187,12 @@ def test_gnostic_form(documents: openapi.Documents) -> None:
 
 def test_gnostic_refuses_what_it_does_not_know() -> None:
     with pytest.raises(ValueError, match="Schema has no field 'oneOf'"):
-        gnostic.message("Schema", {"oneOf": []})
+        gnostic.encode_message("Schema", {"oneOf": []})
 
 
 @hypothesis.given(
     st.integers(min_value=0, max_value=2**63), st.integers(min_value=1, max_value=1000), st.binary(max_size=300)
 )
 def test_wire_form(number: int, field: int, payload: bytes) -> None:
-    assert fields(gnostic.varint(field << 3) + gnostic.varint(number)) == [(field, number)]
-    assert fields(gnostic.delimited(field, payload)) == [(field, payload)]
+    assert fields(gnostic.encode_varint(field << 3) + gnostic.encode_varint(number)) == [(field, number)]
+    assert fields(gnostic.encode_delimited(field, payload)) == [(field, payload)]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from knarr import _core
 from knarr.api import all_kinds
-from knarr.apiserver.policies import Schemas, inline, matching_kinds, name_of
+from knarr.apiserver.policies import Schemas, format_gvk, inline_references, matching_kinds
 
 BOAT = {"group": "sea.example", "version": "v1", "plural": "boats", "kind": "Boat", "custom": {}}
 KINDS: list[Any] = [*(json.loads(kind.encode((), {})) for kind in all_kinds()), BOAT]
@@ -37,14 +37,14 @@ def policy(*rules: dict[str, Any], **spec: Any) -> dict[str, Any]:
     ],
 )
 def test_rules_without_wildcards_name_kinds(rules: list[dict[str, Any]], names: list[str]) -> None:
-    assert [name_of(kind) for kind in matching_kinds(policy(*rules), KINDS)] == names
+    assert [format_gvk(kind) for kind in matching_kinds(policy(*rules), KINDS)] == names
 
 
 def test_a_schema_that_contains_itself_ends() -> None:
     inner = {"$ref": "#/definitions/a"}
     definitions = {"a": {"type": "object", "properties": {"b": {"type": "array", "items": inner}}}}
     expected = {"type": "object", "properties": {"b": {"type": "array", "items": {"type": "object"}}}}
-    assert inline(inner, definitions) == expected
+    assert inline_references(inner, definitions) == expected
 
 
 def test_expressions_are_checked_for_built_in_and_custom_kinds() -> None:
@@ -54,7 +54,7 @@ def test_expressions_are_checked_for_built_in_and_custom_kinds() -> None:
 
     def issues(expression: str, *rules: dict[str, Any]) -> list[str]:
         given = policy(*rules, validations=[{"expression": expression}])
-        typed = [(name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matching_kinds(given, KINDS)]
+        typed = [(format_gvk(kind), json.dumps(schemas.of(kind)).encode()) for kind in matching_kinds(given, KINDS)]
         return [warning.splitlines()[0] for _, warning in _core.check_types(json.dumps(given).encode(), typed)]
 
     deployments, boats = rule("apps", "v1", "deployments"), rule("sea.example", "v1", "boats")

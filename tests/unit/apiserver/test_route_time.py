@@ -14,7 +14,7 @@ def test_the_accounts_of_a_busy_namespace_wait(group: str, waits: int, monkeypat
     monkeypatch.setattr("knarr.kits.cpu_share.BURST_CPU_SECONDS", 0)
     monkeypatch.setattr(shares, "CORES_PER_USER", 1e-9)
     monkeypatch.setattr(shares, "time", clock := Mock())
-    route_time = shares.RouteTime()
+    route_time = shares.RouteCpuLimiter()
     for account in ("a:first", "b:first", "a:second"):
         with route_time.turn(User(f"system:serviceaccount:{account}", groups=(group,))):
             sum(range(1000))

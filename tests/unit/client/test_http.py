@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 from knarr._core import View
 from knarr.client import AlreadyExists, Conflict, ConnectionFailed, Expired, HttpClient, Informer, NotFound, Resource
-from knarr.client.errors import Forbidden, of_answer
+from knarr.client.errors import Forbidden, error_from_response
 from knarr.client.follow import Follower
 from knarr.client.http import Step, Written
 from knarr.client.informer import ObjectSink
@@ -65,9 +65,11 @@ def test_paths() -> None:
     ],
 )
 def test_an_error_is_classed_by_its_reason(code: int, reason: str, cls: type[Exception]) -> None:
-    error = of_answer(code, json.dumps({"kind": "Status", "reason": reason, "message": "m", "code": code}).encode())
+    error = error_from_response(
+        code, json.dumps({"kind": "Status", "reason": reason, "message": "m", "code": code}).encode()
+    )
     assert type(error) is cls and error.message == "m" and error.code == code
-    assert type(of_answer(404, b"<html>")) is NotFound
+    assert type(error_from_response(404, b"<html>")) is NotFound
 
 
 async def test_verbs_say_what_they_mean() -> None:

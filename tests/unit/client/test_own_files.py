@@ -13,7 +13,7 @@ from knarr.agent.images import registries
 from knarr.client.errors import InputError
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import config_file
-from knarr.files.scheduler_file import configured
+from knarr.files.scheduler_file import create_with_config
 from knarr.load.reading import read as read_scenario
 from knarr.scheduler import Snapshot
 
@@ -66,9 +66,11 @@ def test_values_of_the_configuration_stay_as_written(file):
 def test_the_schedulers_own_key_wins_and_its_connection_is_ignored_with_a_warning(file):
     file.write_text(SCHEDULER + "leaderElection: {leaderElect: no}\nparallelism: 010\n<<: {parallelism: 1}", "utf-16")
     warnings = []
-    assert configured(file, json.loads, warnings.append) == yaml.safe_load(SCHEDULER) | {"parallelism": 8}
+    assert create_with_config(file, json.loads, warnings.append) == yaml.safe_load(SCHEDULER) | {"parallelism": 8}
     assert warnings == [f"{file}, line 3: leaderElection has no effect, because this scheduler opens no connection"]
-    assert "leaderElection" in configured(file, json.loads), "`knarr scheduler` has a connection, and rejects it"
+    assert "leaderElection" in create_with_config(file, json.loads), (
+        "`knarr scheduler` has a connection, and rejects it"
+    )
 
 
 @pytest.mark.parametrize(

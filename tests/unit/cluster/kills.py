@@ -47,13 +47,13 @@ def is_killed(work: Callable[[], object], step: int) -> bool:
 
 def kill_backups(config: Config) -> int:
     """With a retention of one, so that every backup deletes the only other one."""
-    backups.make(config)
+    backups.create_backup(config)
     step = 0
-    while is_killed(lambda: backups.make(config), step):
+    while is_killed(lambda: backups.create_backup(config), step):
         assert Path(backup_state.read(config).backups[-1].path).exists(), step
         for file in config.paths.backups.glob("knarr-*"):
             snapshots.status(file)
-        made = backups.make(config)
+        made = backups.create_backup(config)
         assert list(config.paths.backups.iterdir()) == [Path(made.path)], step
         assert list(config.paths.run.rglob("*")) == [config.paths.snapshot_scratch], step
         step += 1
@@ -61,7 +61,7 @@ def kill_backups(config: Config) -> int:
 
 
 def kill_restores(config: Config) -> int:
-    file, target = Path(backups.make(config).path), config.paths.data_dir.with_name("restored")
+    file, target = Path(backups.create_backup(config).path), config.paths.data_dir.with_name("restored")
 
     def restore() -> None:
         restore_snapshot(str(target), file, {"node_name": "b", "node_ip": "127.0.0.1"}, lambda _text: None)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from knarr.cluster.backup import backup_s3, backup_state
 from knarr.cluster.backup.backup_state import Backup, State
-from knarr.cluster.config import load, settle
+from knarr.cluster.config import load, resolve_config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings, config_file
 from knarr.cluster.status import backup_status
@@ -54,7 +54,7 @@ def given(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict:
 )
 def test_wrong_settings_are_refused(tmp_path: Path, given: dict, changes: dict, error: str) -> None:
     with pytest.raises(Refusal, match=error) as raised:
-        settle(str(tmp_path / "data"), given | changes)
+        resolve_config(str(tmp_path / "data"), given | changes)
     assert "hunter2" not in raised.value.text()
 
 
@@ -78,12 +78,12 @@ def test_a_wrong_credentials_file_is_not_shown(tmp_path: Path, given: dict, text
 def test_only_new_settings_stop_a_start(
     tmp_path: Path, given: dict, monkeypatch: pytest.MonkeyPatch, lost: str, error: str
 ) -> None:
-    settle(str(tmp_path / "data"), given).save()
+    resolve_config(str(tmp_path / "data"), given).save()
     monkeypatch.setitem(sys.modules, "obstore", None) if lost == "library" else (tmp_path / "keys").unlink()
-    config = settle(str(tmp_path / "data"), given)
+    config = resolve_config(str(tmp_path / "data"), given)
     assert error in backup_status.problem(backup_status.status(config)).message
     with pytest.raises(Refusal) as raised:
-        settle(str(tmp_path / "data"), given | {"snapshot_dir": "s3://other"})
+        resolve_config(str(tmp_path / "data"), given | {"snapshot_dir": "s3://other"})
     assert error in raised.value.message
 
 
@@ -107,7 +107,7 @@ def test_an_error_does_not_repeat_the_response() -> None:
 
 
 def test_the_newest_backup_is_found_without_its_record(tmp_path: Path, given: dict) -> None:
-    settle(str(tmp_path / "data"), given).save()
+    resolve_config(str(tmp_path / "data"), given).save()
     config = load(str(tmp_path / "data"))
     assert backup_state.newest_path(config) is None
     config.paths.backups.mkdir()

@@ -14,7 +14,7 @@ import pytest
 from knarr import _core
 from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
 from knarr.cluster.backup.backup_state import Backup, State
-from knarr.cluster.config import Config, load, settle, write_private
+from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
@@ -42,7 +42,7 @@ def store_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
-    made = settle(str(tmp_path / "data"), HOST | {"snapshot_retention": 1})
+    made = resolve_config(str(tmp_path / "data"), HOST | {"snapshot_retention": 1})
     made.save()
     for name in snapshot_file.KEYS:
         write_private(made.paths.data_dir / name, f"the secret of {name}".encode())
@@ -57,25 +57,25 @@ def restore(file: Path, directory: Path, *identities: bytes, **given) -> Config:
 
 def test_retention_deletes_only_its_own_old_backups(config: Config) -> None:
     config = dataclasses.replace(config, snapshot_retention=2)
-    replaced, old = (Path(backups.make(config).path) for _ in range(2))
+    replaced, old = (Path(backups.create_backup(config).path) for _ in range(2))
     replaced.write_text("now the administrator's")
     foreign = Path(shutil.copy(old, old.with_name("knarr-a-20200101T000000Z.tar")))
-    kept = [Path(backups.make(config).path) for _ in range(3)][-2:]
+    kept = [Path(backups.create_backup(config).path) for _ in range(3)][-2:]
     assert set(config.paths.backups.iterdir()) == {replaced, foreign, *kept}
 
 
 def test_a_backup_that_cannot_be_restored_is_reported_and_replaces_nothing(
     config: Config, store_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    good = backups.make(config)
+    good = backups.create_backup(config)
     (tmp_path / "cut").write_bytes(store_file.read_bytes()[:-5])
     with monkeypatch.context() as patch, pytest.raises(Refusal, match="cannot be restored"):
         patch.setattr(snapshots, "save_store", kills.saving(tmp_path / "cut"))
-        backups.make(config)
+        backups.create_backup(config)
     assert list(config.paths.backups.iterdir()) == [Path(good.path)]
     status = backup_status.status(config)
     assert status["last"]["file"] == good.path and "the last backup failed" in backup_status.problem(status).message
-    backups.make(config)
+    backups.create_backup(config)
     assert backup_status.problem(backup_status.status(config)) is None
 
 
@@ -87,7 +87,7 @@ def test_a_kill_at_any_step_loses_nothing(config: Config, store_file: Path, comm
 
 @pytest.mark.parametrize("recipients", [(), (RECIPIENT,)])
 def test_damage_is_noticed_before_anything_changes(config: Config, tmp_path: Path, recipients: tuple) -> None:
-    file = Path(backups.make(dataclasses.replace(config, snapshot_recipients=recipients)).path)
+    file = Path(backups.create_backup(dataclasses.replace(config, snapshot_recipients=recipients)).path)
     content = file.read_bytes()
     assert (b"the secret" in content) != bool(recipients)
     places = range(0, len(content), 97)
@@ -104,7 +104,7 @@ def test_damage_is_noticed_before_anything_changes(config: Config, tmp_path: Pat
 
 def test_an_encrypted_backup_needs_one_of_its_keys(config: Config, tmp_path: Path) -> None:
     other = snapshots.create_key(tmp_path / "key")
-    file = Path(backups.make(dataclasses.replace(config, snapshot_recipients=(RECIPIENT, other))).path)
+    file = Path(backups.create_backup(dataclasses.replace(config, snapshot_recipients=(RECIPIENT, other))).path)
     with pytest.raises(Refusal, match="is encrypted"):
         restore(file, tmp_path / "new")
     with pytest.raises(Refusal, match="was encrypted for another key"):
@@ -119,7 +119,7 @@ def test_a_restored_master_has_the_security_settings_unless_others_are_given(con
     admission = tmp_path / "admission.yaml"
     admission.write_text("{apiVersion: apiserver.config.k8s.io/v1, kind: AdmissionConfiguration}")
     login = {"oidc_issuer_url": "https://a", "oidc_client_id": "old", "admission_control_config_file": str(admission)}
-    file = Path(backups.make(dataclasses.replace(config, **login)).path)
+    file = Path(backups.create_backup(dataclasses.replace(config, **login)).path)
     admission.unlink()
     restored = restore(file, tmp_path / "new", oidc_client_id="new")
     assert (restored.oidc_issuer_url, restored.oidc_client_id) == ("https://a", "new")
@@ -127,7 +127,7 @@ def test_a_restored_master_has_the_security_settings_unless_others_are_given(con
 
 
 def test_a_restore_overwrites_no_data(config: Config, tmp_path: Path) -> None:
-    file = Path(backups.make(config).path)
+    file = Path(backups.create_backup(config).path)
     paths = restore(file, tmp_path / "new").paths
     for number, lost in enumerate(((), (paths.config, paths.config_copy)), 1):
         for path in lost:
@@ -140,7 +140,7 @@ def test_a_restore_overwrites_no_data(config: Config, tmp_path: Path) -> None:
 
 
 def test_a_damaged_snapshot_replaces_nothing(config: Config, tmp_path: Path) -> None:
-    file = Path(backups.make(config).path)
+    file = Path(backups.create_backup(config).path)
     paths = restore(file, tmp_path / "new").paths
     content = file.read_bytes()
     file.write_bytes(content[: len(content) // 3])
@@ -152,9 +152,9 @@ def test_a_damaged_snapshot_replaces_nothing(config: Config, tmp_path: Path) -> 
 def test_a_key_on_another_mount_is_not_copied_into_the_data_directory(config: Config, tmp_path: Path) -> None:
     config = dataclasses.replace(config, encryption_provider_config=str(tmp_path / "keys.yaml"))
     with pytest.raises(Refusal, match="would copy the key"):
-        backups.make(config)
-    backups.make(dataclasses.replace(config, snapshot_dir=str(tmp_path / "elsewhere")))
-    backups.make(dataclasses.replace(config, snapshot_recipients=(RECIPIENT,)))
+        backups.create_backup(config)
+    backups.create_backup(dataclasses.replace(config, snapshot_dir=str(tmp_path / "elsewhere")))
+    backups.create_backup(dataclasses.replace(config, snapshot_recipients=(RECIPIENT,)))
 
 
 @pytest.mark.parametrize(
@@ -189,7 +189,7 @@ def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | 
 )
 def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) -> None:
     with pytest.raises(Refusal, match=error):
-        settle(str(tmp_path), HOST | given)
+        resolve_config(str(tmp_path), HOST | given)
 
 
 def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_one(config: Config) -> None:
@@ -199,7 +199,7 @@ def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_on
 
 
 def test_the_status_says_when_the_last_backup_is_gone(config: Config) -> None:
-    file = Path(backups.make(config).path)
+    file = Path(backups.create_backup(config).path)
     assert f"{file} (next in" in backup_status.lines(backup_status.status(config))[0]
     file.unlink()
     assert f"{file}, which is GONE" in backup_status.lines(backup_status.status(config))[0]
@@ -213,7 +213,7 @@ def test_the_server_is_not_asked_for_a_copy_that_would_fill_its_disk(
     monkeypatch.setattr(snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": size})
     monkeypatch.setattr(snapshots, "call", lambda *_request: pytest.fail("the server was asked"))
     with pytest.raises(Refusal, match="no space left"):
-        backups.make(config)
+        backups.create_backup(config)
 
 
 def test_only_a_master_that_has_caught_up_makes_backups(
@@ -230,13 +230,13 @@ def test_only_a_master_that_has_caught_up_makes_backups(
         snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing}
     )
     monkeypatch.setattr(snapshots, "call", call)
-    good = backups.make(config)
+    good = backups.create_backup(config)
     assert methods == ["GET", "POST"]
     standing |= {"serves": False, "leader": 2}  # it is catching up
     assert "noLeader" not in snapshots.save(config, tmp_path / "later") and methods[2:] == ["GET", "POST"]
     standing["leader"] = None
     with pytest.raises(Refusal, match="has no leader"):
-        backups.make(config)
+        backups.create_backup(config)
     assert list(config.paths.backups.iterdir()) == [Path(good.path)]
     assert snapshots.save(config, tmp_path / "saved")["noLeader"]
 

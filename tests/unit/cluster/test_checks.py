@@ -59,29 +59,29 @@ def namespace() -> Iterator[None]:
 def test_a_missing_module_gets_the_command_of_the_distribution(tmp_path: Path, release: str, fix: str) -> None:
     others = "".join(f"kernel/net/{name}.ko.xz: kernel/llc.ko.xz\n" for name in MODULES if name != "br_netfilter")
     host = host_with(tmp_path, {"/etc/os-release": release, "/lib/modules/6.1/modules.dep": others})
-    assert problems(kernel.modules(CONFIG, host)) == [("error", fix)]
+    assert problems(kernel.check_modules(CONFIG, host)) == [("error", fix)]
     host_with(tmp_path, {"/lib/modules/6.1/modules.builtin": "kernel/net/bridge/br_netfilter.ko"})
-    assert problems(kernel.modules(CONFIG, host)) == []
+    assert problems(kernel.check_modules(CONFIG, host)) == []
 
 
 def test_missing_programs_get_their_rpm_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    found = problems(programs.tools(CONFIG, host_with(tmp_path, {"/etc/os-release": "ID=fedora"})))
+    found = problems(programs.check_tools(CONFIG, host_with(tmp_path, {"/etc/os-release": "ID=fedora"})))
     assert set(found) == {("error", "dnf install iproute"), ("warning", "dnf install iptables-nft")}
 
 
 def test_a_raspberry_pi_is_told_to_enable_the_memory_controller(tmp_path: Path) -> None:
     files = {"/sys/fs/cgroup/cgroup.controllers": "cpuset cpu io pids", "/boot/firmware/cmdline.txt": "rootwait"}
-    assert problems(kernel.cgroups(CONFIG, host_with(tmp_path, files))) == [
+    assert problems(kernel.check_cgroups(CONFIG, host_with(tmp_path, files))) == [
         ("error", "sed -i '1s/$/ cgroup_enable=memory/' /boot/firmware/cmdline.txt, then reboot")
     ]
 
 
 def test_a_sysctl_is_a_problem_only_if_it_cannot_be_set(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     host = host_with(tmp_path, {"/proc/sys/net/ipv4/ip_forward": "0\n"})
-    assert problems(kernel.sysctls(CONFIG, host)) == []
+    assert problems(kernel.check_sysctls(CONFIG, host)) == []
     monkeypatch.setattr(Host, "is_read_only", lambda *_: True)
-    [(status, fix)] = problems(kernel.sysctls(CONFIG, host))
+    [(status, fix)] = problems(kernel.check_sysctls(CONFIG, host))
     assert status == "error" and "net.ipv4.ip_forward=1" in fix
 
 
@@ -89,7 +89,7 @@ def test_a_sysctl_is_a_problem_only_if_it_cannot_be_set(tmp_path: Path, monkeypa
 def test_the_master_should_bypass_the_proxy(monkeypatch: pytest.MonkeyPatch, exempt: str, status: str) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://me:secret@proxy.example")
     monkeypatch.setenv("NO_PROXY", exempt)
-    [result] = network.proxy(CONFIG, Host())
+    [result] = network.check_proxy(CONFIG, Host())
     assert result.status == status and "secret" not in repr(result)
 
 
@@ -107,7 +107,7 @@ def test_the_master_should_bypass_the_proxy(monkeypatch: pytest.MonkeyPatch, exe
 )
 def test_only_foreign_routes_overlap(route: str, statuses: list[str]) -> None:
     shell(f"ip link add cni0 up type bridge; ip link add knarr0 up type bridge; ip route add {route}")
-    assert [status for status, _ in problems(network.routes(CONFIG, Host()))] == statuses
+    assert [status for status, _ in problems(network.check_routes(CONFIG, Host()))] == statuses
 
 
 @pytest.mark.usefixtures("namespace")
@@ -116,10 +116,10 @@ def test_the_fixes_for_dropping_chains_work() -> None:
     for hook in ("input", "forward"):
         shell(f"nft 'add chain inet filter {hook} {{ type filter hook {hook} priority 0; policy drop; }}'")
     for remaining in (2, 1):
-        found = problems(firewall.firewall(CONFIG, Host()))
+        found = problems(firewall.check_firewall(CONFIG, Host()))
         assert len(found) == remaining
         shell(found[0][1])
-    assert problems(firewall.firewall(CONFIG, Host())) == []
+    assert problems(firewall.check_firewall(CONFIG, Host())) == []
 
 
 @pytest.mark.usefixtures("namespace")
@@ -131,15 +131,17 @@ def test_ufw_is_asked_to_open_only_what_is_closed() -> None:
 -A ufw-user-input -s 10.244.0.0/16 -j ACCEPT
 """
     fix = "ufw allow from 192.168.1.0/24 to any port 10250 proto tcp"
-    assert problems(firewall.ufw(CONFIG, rules)) == [("warning", fix)]
-    assert problems(firewall.ufw(CONFIG, rules.replace("INPUT DROP", "INPUT ACCEPT"))) == []
+    assert problems(firewall.check_ufw(CONFIG, rules)) == [("warning", fix)]
+    assert problems(firewall.check_ufw(CONFIG, rules.replace("INPUT DROP", "INPUT ACCEPT"))) == []
 
 
 def test_firewalld_needs_a_zone_for_the_pods() -> None:
     rules = "\t\tip saddr 192.168.1.0/24 goto filter_IN_trusted\n\t\tgoto filter_IN_public\n"
-    [(status, fix)] = problems(firewall.firewalld(CONFIG, rules))
+    [(status, fix)] = problems(firewall.check_firewalld(CONFIG, rules))
     assert status == "error" and "--zone=trusted --add-source=10.244.0.0/16" in fix
-    assert problems(firewall.firewalld(CONFIG, f"\t\tip saddr 10.244.0.0/16 goto filter_IN_trusted\n{rules}")) == []
+    assert (
+        problems(firewall.check_firewalld(CONFIG, f"\t\tip saddr 10.244.0.0/16 goto filter_IN_trusted\n{rules}")) == []
+    )
 
 
 @pytest.mark.usefixtures("namespace")

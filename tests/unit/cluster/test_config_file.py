@@ -13,7 +13,7 @@ import pytest
 from knarr.agent.node.pressure import THRESHOLDS
 from knarr.cluster import address, lifecycle, startup
 from knarr.cluster.api import masters
-from knarr.cluster.config import Config, is_primary, load, resolve_data_dir, settle
+from knarr.cluster.config import Config, is_primary, load, resolve_config, resolve_data_dir
 from knarr.cluster.hosts import join_request
 from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
@@ -64,7 +64,7 @@ def test_the_documented_example_is_read(machine: Machine) -> None:
 
 def test_a_stub_domain_may_have_several_servers(machine: Machine) -> None:
     config = machine.start("dns-stub-domains: [Corp.=192.0.2.1, 'corp=[fd00::1]:5353', consul=127.0.0.1:8600]")
-    assert node_settings.stub_domains(config.dns_stub_domains, "cluster.local", "10.96.0.10") == {
+    assert node_settings.parse_stub_domains(config.dns_stub_domains, "cluster.local", "10.96.0.10") == {
         "corp": [("192.0.2.1", 53), ("fd00::1", 5353)],
         "consul": [("127.0.0.1", 8600)],
     }
@@ -287,10 +287,10 @@ def test_a_change_that_would_abandon_pods_needs_down(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, change: dict[str, str]
 ) -> None:
     machine.start(node_name="a")
-    changed = settle(machine.data_dir, change)
+    changed = resolve_config(machine.data_dir, change)
     lifecycle.refuse_abandoning_pods(changed)
     monkeypatch.setattr(node_netns, "find", lambda _config: os.open(os.devnull, os.O_RDONLY))
-    lifecycle.refuse_abandoning_pods(settle(machine.data_dir, {"max_pods": 5}))
+    lifecycle.refuse_abandoning_pods(resolve_config(machine.data_dir, {"max_pods": 5}))
     with pytest.raises(Refusal, match="cannot change while pods of node a may be running"):
         lifecycle.run_preflight(changed, machine.warnings.append)
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.client.errors import Forbidden
-from knarr.cluster.config import Config, load, settle
+from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
@@ -79,7 +79,7 @@ def test_only_a_new_volumes_dir_must_be_usable(tmp_path: Path, name: str, proble
     config = host(tmp_path / "data", volumes_dir=str(tmp_path / "unmounted"))
     assert load(config.data_dir).volumes_dir == config.volumes_dir
     with pytest.raises(Refusal, match=problem):
-        settle(config.data_dir, {"volumes_dir": str(tmp_path / name)})
+        resolve_config(config.data_dir, {"volumes_dir": str(tmp_path / name)})
     assert not (tmp_path / name).exists()
 
 

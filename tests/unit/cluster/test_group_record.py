@@ -46,7 +46,7 @@ def test_a_lost_or_earlier_record_is_made_again_from_the_label(master: Config, r
 def test_a_store_of_an_earlier_group_does_not_change_the_record(master: Config) -> None:
     group_record.write_label(master.paths.store, FIRST)
     group_record.write(master, Record(SECOND, member=1, applied=7))
-    assert store_guard.checkpoint(master) == (2, 1, 7)
+    assert store_guard.required_checkpoint(master) == (2, 1, 7)
 
 
 def test_a_directory_of_an_earlier_release_is_not_started_without_its_log(master: Config) -> None:

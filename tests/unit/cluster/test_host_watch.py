@@ -60,7 +60,7 @@ def test_without_a_default_route_an_unclear_choice_gets_a_warning(
     addresses[:] = own
     monkeypatch.setattr(address, "routed_address", lambda *_: None)
     assert address.default_node_ip() == chosen
-    results = network.node_address(Config("/d", "n", chosen, node_ip_detected=True), None)
+    results = network.check_node_address(Config("/d", "n", chosen, node_ip_detected=True), None)
     assert ["--node-ip" in each.fix for each in results] == [True] * warns
 
 

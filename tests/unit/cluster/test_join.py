@@ -8,8 +8,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from knarr.client.errors import of_status
-from knarr.cluster.config import load, settle
+from knarr.client.errors import error_from_status
+from knarr.cluster.config import load, resolve_config
 from knarr.cluster.hosts import tokens
 from knarr.cluster.hosts.join import join, parse_server_url
 from knarr.cluster.hosts.join_request import check_clock, request_join
@@ -21,12 +21,12 @@ TOKEN, HASH = "abcdef.0123456789abcdef", "sha256:" + "0" * 64
 
 
 def test_labels_and_taints_are_read_as_kubelet_reads_them() -> None:
-    assert registration.labels(["disk=ssd", "example.com/rack=", "node.kubernetes.io/instance-type=m"]) == {
+    assert registration.parse_labels(["disk=ssd", "example.com/rack=", "node.kubernetes.io/instance-type=m"]) == {
         "disk": "ssd",
         "example.com/rack": "",
         "node.kubernetes.io/instance-type": "m",
     }
-    assert registration.taints(["gpu=yes:NoSchedule", "spot:NoExecute"]) == [
+    assert registration.parse_taints(["gpu=yes:NoSchedule", "spot:NoExecute"]) == [
         {"key": "gpu", "effect": "NoSchedule", "value": "yes"},
         {"key": "spot", "effect": "NoExecute"},
     ]
@@ -35,13 +35,13 @@ def test_labels_and_taints_are_read_as_kubelet_reads_them() -> None:
 @pytest.mark.parametrize("text", ["disk", "=ssd", "disk=s s", "node-role.kubernetes.io/master=", "a/b/c=d"])
 def test_a_label_that_cannot_be_is_refused(text: str) -> None:
     with pytest.raises(Refusal, match="--labels"):
-        registration.labels([text])
+        registration.parse_labels([text])
 
 
 @pytest.mark.parametrize("text", ["gpu", "gpu=yes", "gpu=yes:Never", ":NoSchedule"])
 def test_a_taint_that_cannot_be_is_refused(text: str) -> None:
     with pytest.raises(Refusal, match="--taints"):
-        registration.taints([text])
+        registration.parse_taints([text])
 
 
 def test_a_duration_is_read_as_go_writes_it() -> None:
@@ -72,14 +72,14 @@ def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> N
     machines."""
     file = tmp_path / "elsewhere.conf"
     given = {"node_name": "a", "node_ip": "127.0.0.1", "kubeconfig": str(file)}
-    config = settle(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example:443"})
+    config = resolve_config(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example:443"})
     host_certificates.ensure(config)
-    names = next(leaf.names for leaf in host_certificates.leaves(config) if leaf.file == "apiserver")
+    names = next(leaf.names for leaf in host_certificates.master_certificate_specs(config) if leaf.file == "apiserver")
     assert "api.example" in names and tokens.join_url(config) == "https://api.example:443"
     assert "server: https://api.example:443\n" in file.read_text()
     assert "server: https://127.0.0.1:6443\n" in config.paths.admin_kubeconfig.read_text()
     with pytest.raises(Refusal, match="--control-plane-endpoint"):
-        settle(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example"})
+        resolve_config(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example"})
 
 
 def test_a_data_directory_of_a_newer_knarr_is_refused_and_one_of_an_older_is_not(tmp_path: Path) -> None:
@@ -99,8 +99,8 @@ def test_a_torn_command_is_refused_before_anybody_is_asked(tmp_path: Path, token
 
 
 def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
-    busy = of_status({"message": "no leader"}, 503)
-    responses = [busy, of_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
+    busy = error_from_status({"message": "no leader"}, 503)
+    responses = [busy, error_from_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
     monkeypatch.setattr("knarr.cluster.hosts.join_request.send", Mock(side_effect=responses))
     assert request_join("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
     monkeypatch.setattr("knarr.cluster.hosts.join_request.BUSY_SECONDS_MAX", 0)

@@ -17,7 +17,7 @@ from knarr.cluster.pki import host_certificates, keyring, rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, KEYS, RETIRED, Rotation
 from knarr.cluster.rotation import hosts_behind
 from knarr.kits.crypto.certificates import is_issued_by, key_hash, pem_of_public_key
-from knarr.kits.crypto.pem import blocks
+from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.system import paths
 
 ISSUERS = {"apiserver": "ca", "admin": "ca", "raft": "raft-ca", "front-proxy-client": "front-proxy-ca"}
@@ -44,7 +44,7 @@ def first(tmp_path: Path) -> Config:
 
 
 def follow(config: Config, document: str) -> None:
-    keyring.adopt(config.paths.pki, document, is_master=True)
+    keyring.save_state_if_newer(config.paths.pki, document, is_master=True)
     host_certificates.ensure(config)
 
 
@@ -69,7 +69,7 @@ def accepted(by: Config, of: Config) -> set[str]:
         if any(is_issued_by(certificates(of, name)[0], each) for each in certificates(by, issuer))
     }
     signer = pem_of_public_key(host_certificates.read_key(of.paths.pki / "sa.key"))
-    return found | ({"token"} if signer in blocks((by.paths.pki / "sa.pub").read_text()) else set())
+    return found | ({"token"} if signer in pem_blocks((by.paths.pki / "sa.pub").read_text()) else set())
 
 
 EVERYTHING = {*ISSUERS, "token"}
@@ -151,10 +151,10 @@ def test_masters_have_different_keys_only_while_both_know_it(first: Config, tmp_
     for name in rotation_state.STAGES:
         document = advance(first)
         if len({(each.paths.pki / "ca.key").read_bytes() for each in both}) > 1:
-            assert all(rotation_state.is_switching(each.paths.pki) for each in both)
+            assert all(rotation_state.is_switching_keys(each.paths.pki) for each in both)
             differed.append(name)
         follow(second, document)
-    assert differed == ["signing"] and not rotation_state.is_switching(first.paths.pki)
+    assert differed == ["signing"] and not rotation_state.is_switching_keys(first.paths.pki)
 
 
 def test_the_chain_leads_back_through_four_rotations(first: Config) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from knarr.cluster.config import settle
+from knarr.cluster.config import resolve_config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import admission, authentication
 from knarr.files.kube_file import KubeFileError
@@ -25,7 +25,7 @@ def written(directory: Path, text: str, name: str = "file.yaml") -> str:
 
 
 def settled(directory: Path, **given):
-    return settle(str(directory), {"node_name": "a", "node_ip": "127.0.0.1", **given})
+    return resolve_config(str(directory), {"node_name": "a", "node_ip": "127.0.0.1", **given})
 
 
 @pytest.mark.parametrize(("field", "value", "error"), cases.FILES + cases.UNSUPPORTED_FILES)

@@ -95,11 +95,11 @@ def test_a_range_that_a_node_uses_is_added_only_as_a_lost_one(monkeypatch):
 def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = [node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10", pod_ranges.KNARR_NODE, FOLLOWS) for n in range(3)]
     server = Server(monkeypatch, [*nodes, node("hollow")])
-    assert pod_ranges.shortage(CONFIG) is None
+    assert pod_ranges.range_shortage(CONFIG) is None
     server.nodes.append(node("kubelet", "10.250.0.0/24"))
-    assert pod_ranges.shortage(CONFIG) == {"taken": 4, "capacity": 5}
+    assert pod_ranges.range_shortage(CONFIG) == {"taken": 4, "capacity": 5}
     pod_ranges.add(CONFIG, "10.245.0.0/23")
-    assert pod_ranges.shortage(CONFIG) is None
+    assert pod_ranges.range_shortage(CONFIG) is None
     listed = [(str(each.network), each.nodes, each.capacity) for each in pod_ranges.list_ranges(CONFIG)]
     assert listed == [("10.244.0.0/22", 3, 4), ("10.250.0.0/24", 1, 1), ("10.245.0.0/23", 0, 2)]
 

@@ -19,7 +19,7 @@ from knarr.apiserver.routes.join import KEYS, RAFT_CA_LEVEL
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates, raft_ca, renewal
 from knarr.cluster.pki.authorities import RAFT, derived_key
-from knarr.cluster.pki.prepare import STAMP, digests, prepare
+from knarr.cluster.pki.prepare import STAMP, credential_digests, prepare
 from knarr.cluster.roles.server import member_options
 from knarr.raft import Member
 
@@ -106,16 +106,16 @@ def test_the_check_of_an_older_release_does_not_count(founder: Config) -> None:
     for path in founder.paths.pki.glob("raft*"):
         path.unlink()
     stamp = json.loads((founder.paths.pki / STAMP).read_text())
-    older = {"for": stamp["for"], "at": stamp["at"], "files": digests(founder)}
+    older = {"for": stamp["for"], "at": stamp["at"], "files": credential_digests(founder)}
     (founder.paths.pki / STAMP).write_text(json.dumps(older))
     prepare(founder)
-    assert all(Path(file).exists() for file in (*raft_ca.files(founder), *raft_ca.legacy_files(founder)))
+    assert all(Path(file).exists() for file in (*raft_ca.tls_files(founder), *raft_ca.legacy_files(founder)))
 
 
 def test_the_legacy_certificate_is_renewed_until_the_migration_ends(founder: Config) -> None:
     config = upgraded(founder, "second")
     assert {"member", "raft", "raft-ca"} & set(renewal.renew(config, due=False)) == {"member", "raft"}
-    raft_ca.require(config)
+    raft_ca.require_raft_ca(config)
     assert {"member", "raft", "raft-ca"} & set(renewal.renew(config, due=False)) == {"raft"}
     assert {"member", "raft", "raft-ca"} & {each.name for each in renewal.list_certificates(config)} == {
         "raft",
@@ -156,7 +156,7 @@ def test_the_port_accepts_the_cluster_ca_only_until_the_migration_ends(founder: 
         established.settimeout(0.5)
         with pytest.raises(TimeoutError):
             established.recv(1)
-        raft_ca.require(config)
+        raft_ca.require_raft_ca(config)
         established.settimeout(raft_port.TIMEOUT_SECONDS)
         assert raft_port.next_frame(established) is None
     assert accepted() == {"raft"}
@@ -182,7 +182,7 @@ def test_a_master_calls_a_peer_of_the_cluster_ca_only_until_the_migration_ends(f
         listener.settimeout(raft_port.TIMEOUT_SECONDS)
         open_store(config).add_member("peer", f"127.0.0.1:{listener.getsockname()[1]}")
         eventually(lambda: greeted(listener, peer / "member.crt"))
-        raft_ca.require(config)
+        raft_ca.require_raft_ca(config)
         eventually(lambda: greeted(listener, peer / "raft.crt"))  # by now no older attempt is under way
         assert not greeted(listener, peer / "member.crt")
 
@@ -191,7 +191,7 @@ def test_the_level_rises_when_the_last_member_has_the_raft_ca(founder: Config, t
     """The older member's current certificate is of another cluster, so only its legacy certificate can work."""
     first, second, stranger = upgraded(founder, "first"), upgraded(founder, "second"), new_master(tmp_path / "stranger")
     prepare(stranger)
-    older = open_store(first, RAFT_CA_LEVEL - 1, tls=raft_ca.files(stranger))
+    older = open_store(first, RAFT_CA_LEVEL - 1, tls=raft_ca.tls_files(stranger))
     newer = open_store(second, invitation=older.add_member("second", second.member_address))
     eventually(lambda: [each["voter"] for each in newer.members()[1]] == [True, True])
     Member(newer).propose({"before": b"1"})
@@ -202,6 +202,6 @@ def test_the_level_rises_when_the_last_member_has_the_raft_ca(founder: Config, t
     again = open_store(first)
     eventually(lambda: again.standing()["level"] >= RAFT_CA_LEVEL and newer.standing()["level"] >= RAFT_CA_LEVEL)
     for config in (first, second):
-        raft_ca.require(config)
+        raft_ca.require_raft_ca(config)
         Member(newer).propose({config.node_name: b"2"})
         assert Member(again).read(config.node_name)[0] == b"2"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr.apiserver import ApiServer, Options
-from knarr.cluster.config import Config, load, settle
+from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.pki.prepare import prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import service_range
@@ -19,25 +19,25 @@ HOST = {"node_name": "a", "node_ip": "127.0.0.1", "runtime": "hollow"}
 
 
 def test_a_host_without_config_json_keeps_its_role_name_and_ranges(tmp_path: Path) -> None:
-    config = settle(str(tmp_path), HOST | {"role": "node", "join": "127.0.0.1:1", "service_cidr": STORED})
+    config = resolve_config(str(tmp_path), HOST | {"role": "node", "join": "127.0.0.1:1", "service_cidr": STORED})
     config.save()
     config.paths.config.unlink()
-    assert settle(str(tmp_path), {}) == load(str(tmp_path)) == config
+    assert resolve_config(str(tmp_path), {}) == load(str(tmp_path)) == config
 
 
 def test_a_start_writes_whichever_file_is_missing(tmp_path: Path) -> None:
-    prepare(settle(str(tmp_path), HOST))
+    prepare(resolve_config(str(tmp_path), HOST))
     paths = load(str(tmp_path)).paths
     saved = paths.config.read_bytes()
     for path in (paths.config_copy, paths.config):
         path.unlink()
-        prepare(settle(str(tmp_path), {}))
+        prepare(resolve_config(str(tmp_path), {}))
         assert path.read_bytes() == saved and path.stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize(("copy", "hint"), [(None, "config.copy has the same settings"), ("", "all its flags again")])
 def test_the_hint_for_a_damaged_file_promises_only_a_good_copy(tmp_path: Path, copy: str | None, hint: str) -> None:
-    config = settle(str(tmp_path), HOST)
+    config = resolve_config(str(tmp_path), HOST)
     config.save()
     config.paths.config.write_text("")
     if copy is not None:
@@ -50,7 +50,7 @@ def test_the_hint_for_a_damaged_file_promises_only_a_good_copy(tmp_path: Path, c
 @pytest.fixture
 def master(tmp_path: Path) -> Iterator[tuple[ApiServer, Config]]:
     """A server that has opened the store of an earlier start, and does not serve yet."""
-    config = settle(str(tmp_path), HOST | {"service_cidr": STORED})
+    config = resolve_config(str(tmp_path), HOST | {"service_cidr": STORED})
     prepare(config)
     options = Options(
         store_dir=str(config.paths.store),
@@ -68,8 +68,8 @@ def master(tmp_path: Path) -> Iterator[tuple[ApiServer, Config]]:
 
 
 def start(server: ApiServer, config: Config, **given: str) -> None:
-    settle(config.data_dir, HOST | given).save()
-    assert service_range.confirm(server.local, load(config.data_dir))
+    resolve_config(config.data_dir, HOST | given).save()
+    assert service_range.confirm_service_cidr(server.local, load(config.data_dir))
 
 
 @pytest.mark.parametrize("is_lost", [False, True])

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 from knarr.containerd import ArchiveError, full_name
-from knarr.containerd.archive import processors, read
+from knarr.containerd.archive import host_architectures, read
 from knarr.kits.oci import Archive, add_file
 
-HERE = processors()[0]
+HERE = host_architectures()[0]
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers import cronjob
-from knarr.controllers._cronjob.schedule import Schedule, due
+from knarr.controllers._cronjob.schedule import Schedule, latest_due_run
 
 from tests.unit.controllers.support import START, World
 from tests.unit.controllers.test_job_failures import step_refusing
@@ -67,7 +67,7 @@ def test_times(schedule: str, zone: str, after: str, times: list[str]) -> None:
 def test_a_schedule_without_times() -> None:
     assert Schedule("0 0 31 2 *", "UTC").after(instant("2026-01-01T00:00:00Z")) is None
     with pytest.raises(ValueError, match="time difference between two schedules is less than 1 second"):
-        due(Schedule("0 0 31 2 *", "UTC"), 0, 10)
+        latest_due_run(Schedule("0 0 31 2 *", "UTC"), 0, 10)
 
 
 @given(
@@ -77,7 +77,7 @@ def test_a_schedule_without_times() -> None:
 )
 def test_the_latest_time_is_found_without_a_walk(minutes: int, since: int, waited: int) -> None:
     schedule, now = Schedule(f"*/{minutes} * * * *", "UTC"), since + waited
-    found = due(schedule, since, now)
+    found = latest_due_run(schedule, since, now)
     if found.latest is None:
         following = schedule.after(since)
         assert following is not None and following > now

@@ -33,7 +33,7 @@ from knarr.controllers import (
     load,
     serviceaccount_token,
 )
-from knarr.controllers._cronjob.schedule import Schedule, due
+from knarr.controllers._cronjob.schedule import Schedule, latest_due_run
 from knarr.controllers._deployment import rollout
 from knarr.controllers._discovery import find_resource
 from knarr.controllers._statefulset.claims import TEMPLATES_MAX
@@ -121,7 +121,7 @@ def test_the_last_of_many_missed_times_is_found_in_few_steps() -> None:
     schedule = Schedule("* * * 1-6 *", "UTC")
     since, july, now = (int(datetime(2026, month, 1, tzinfo=UTC).timestamp()) for month in (1, 7, 12))
     with patch.object(schedule, "after", wraps=schedule.after) as after:
-        assert due(schedule, since, now).latest == july - 60
+        assert latest_due_run(schedule, since, now).latest == july - 60
     assert after.call_count < 100
 
 

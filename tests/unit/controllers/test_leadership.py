@@ -14,7 +14,7 @@ from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Client
 from knarr.controllers.runtime import leadership
 from knarr.controllers.runtime.leadership import HEADER, Leadership
-from knarr.controllers.runtime.main import _until
+from knarr.controllers.runtime.main import _run_until
 from knarr.controllers.runtime.sources import Source
 
 
@@ -81,10 +81,10 @@ async def test_work_ends_with_the_term_and_its_failure_is_not_hidden() -> None:
     async def fail() -> None:
         raise ValueError("a bug")
 
-    await _until(asyncio.sleep(0.01), work())
+    await _run_until(asyncio.sleep(0.01), work())
     assert ended == [True]
     with pytest.raises(ValueError, match="a bug"):
-        await _until(asyncio.sleep(60), fail())
+        await _run_until(asyncio.sleep(60), fail())
 
 
 def test_every_client_of_a_term_says_it() -> None:

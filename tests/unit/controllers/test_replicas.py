@@ -200,7 +200,7 @@ def test_the_cheapest_to_lose_go_first() -> None:
         pod("restarted", restarts=3),
         pod("young", created="2026-01-01T00:00:05Z"),
     ]
-    order = [p.name for p in _replicas.rank(pods, Counter({"n1": 1, "n2": 2}))]
+    order = [p.name for p in _replicas.sort_for_deletion(pods, Counter({"n1": 1, "n2": 2}))]
     expected = [
         "unassigned",
         "pending",
@@ -278,17 +278,17 @@ def test_a_pod_is_available_after_min_ready_seconds(case: Case) -> None:
 
 def test_restarts_of_sidecars_count_after_those_of_the_containers() -> None:
     pods = [pod("a"), pod("b", init_restarts=5), pod("c", restarts=1)]
-    assert [p.name for p in _replicas.rank(pods, Counter())] == ["c", "b", "a"]
+    assert [p.name for p in _replicas.sort_for_deletion(pods, Counter())] == ["c", "b", "a"]
 
 
 def test_pods_of_similar_age_go_in_the_order_of_their_uids() -> None:
     """Otherwise a zone whose pods were all replaced after an outage would lose them first, even months later."""
     pods = [pod(name, ready_since=f"2026-01-{day}T00:00:00Z") for name, day in (("a", "01"), ("b", "02"), ("c", "31"))]
-    assert [p.name for p in _replicas.rank(pods, Counter(), START + timedelta(days=31))] == ["c", "a", "b"]
+    assert [p.name for p in _replicas.sort_for_deletion(pods, Counter(), START + timedelta(days=31))] == ["c", "a", "b"]
 
 
 def test_a_pod_that_is_not_yet_available_goes_before_a_crowded_one() -> None:
     """A Deployment lowers the size by the number of unavailable pods, and relies on those being the ones to go."""
     pods = [pod("crowded", node="n2"), pod("warming-up", ready_since="2026-01-01T00:00:55Z")]
-    order = _replicas.rank(pods, Counter({"n1": 1, "n2": 2}), START + timedelta(minutes=1), min_ready=10)
+    order = _replicas.sort_for_deletion(pods, Counter({"n1": 1, "n2": 2}), START + timedelta(minutes=1), min_ready=10)
     assert [p.name for p in order] == ["warming-up", "crowded"]

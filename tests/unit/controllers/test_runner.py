@@ -63,7 +63,7 @@ async def test_a_reconcile_of_an_outdated_object_ends_without_an_error() -> None
 
     client = Client()
     runner = runner_of(client, reconcile)
-    await runner._handle("n/o")
+    await runner._process_key("n/o")
     assert client.sent.empty() and runner._metrics.errors == 0
 
 
@@ -87,7 +87,7 @@ async def test_a_write_that_keeps_failing_does_not_postpone_the_plans_deadline()
     plan = Plan([Write("delete", PODS, "n", "o")], requeue_after=30)
     runner = runner_of(Client([Forbidden(403, "Forbidden", "denied")]), lambda *_: plan)
     runner.queue._failures["n/o"] = 20
-    await runner._handle("n/o")
+    await runner._process_key("n/o")
     due, _ = runner.queue._timers["n/o"]
     runner.queue.close()
     assert due <= asyncio.get_running_loop().time() + 30

@@ -132,9 +132,9 @@ async def test_a_uid_counts_for_the_namespace_of_its_object_or_dependents(uid: s
 
 async def test_the_writes_of_keys_that_never_return_are_forgotten() -> None:
     runner, source = runner_of(*load(["garbage_collector"])), Source(NO_CLIENT, PODS, View(list(META_PATHS)))
-    runner._expect("unseen", source, 10**6, "")
+    runner._expect_write("unseen", source, 10**6, "")
     for revision in range(1, 3000):
-        runner._expect(str(revision), source, revision, "")
+        runner._expect_write(str(revision), source, revision, "")
         add_pod(source, revision)
     assert len(runner._expected) <= 1000
     assert "unseen" in runner._expected

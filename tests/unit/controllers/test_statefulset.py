@@ -198,7 +198,7 @@ def test_a_revision_that_is_deleted_with_an_earlier_set_is_created_again() -> No
 
 def test_a_revision_of_an_older_kubernetes_stands_for_the_same_template() -> None:
     w = world(1)
-    data = _revisions.data_of(body(1)["spec"]["template"])
+    data = _revisions.revision_data(body(1)["spec"]["template"])
     data["spec"]["template"]["metadata"]["creationTimestamp"] = None
     meta = {"name": "db-old", "namespace": "n", "labels": LABELS}
     w.put(CONTROLLER_REVISIONS, {"metadata": meta, "data": data, "revision": 1})
@@ -272,7 +272,7 @@ def test_a_name_that_is_taken_is_avoided() -> None:
 
 def test_the_hash_is_that_of_kubernetes() -> None:
     """FNV-1 (not 1a) over the text of the patch and the collisions, digit by digit in a safe alphabet."""
-    data = _revisions.data_of({"spec": {"containers": [{"name": "c", "image": "<a>"}]}})
+    data = _revisions.revision_data({"spec": {"containers": [{"name": "c", "image": "<a>"}]}})
     text = b'{"spec":{"template":{"$patch":"replace","spec":{"containers":[{"image":"\\u003ca\\u003e","name":"c"}]}}}}0'
     assert json_dumps(data) + b"0" == text
     value = 2166136261

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers import endpointslice
-from knarr.controllers._topology import NoHints, assign
+from knarr.controllers._topology import NoHints, assign_zone_hints
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_endpoints import pod, service
@@ -32,9 +32,9 @@ THIRDS = dict.fromkeys("abc", 1 / 3)
 def test_endpoints_follow_the_cpus(own: list[str | None], shares: dict[str, float], expected: str | None) -> None:
     if expected is None:
         with pytest.raises(NoHints):
-            assign(own, shares)
+            assign_zone_hints(own, shares)
     else:
-        assert "".join(assign(own, shares)) == expected
+        assert "".join(assign_zone_hints(own, shares)) == expected
 
 
 def test_the_annotation_gives_hints_while_all_nodes_have_zones() -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.kits.process_metrics import certificate_expiry
-from knarr.kits.prometheus import SERIES_MAX, Counter, Histogram, exponential, text
+from knarr.kits.prometheus import SERIES_MAX, Counter, Histogram, exponential_buckets, text
 
 from tests.support.scrapes import Scrape
 
 
 def test_a_bucket_includes_its_bound_and_all_lower_buckets() -> None:
-    histogram = Histogram("t", "Help.", exponential(0.5, 2, 2), "a")
+    histogram = Histogram("t", "Help.", exponential_buckets(0.5, 2, 2), "a")
     for value in (0.25, 0.5, 0.75, 8):
         histogram.observe(value, '"\n')
     assert text([histogram.family()]).splitlines()[2:] == [

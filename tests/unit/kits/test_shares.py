@@ -6,7 +6,7 @@ import asyncio
 import threading
 
 import pytest
-from knarr.kits.shares import TENANT, FairAmounts, FairRate, FairSlots, FairThreads
+from knarr.kits.shares import TENANT, FairBudget, FairRate, FairSlots, FairThreads
 
 
 async def test_a_free_slot_goes_to_the_tenant_with_the_fewest() -> None:
@@ -57,7 +57,7 @@ async def test_only_the_tenant_in_debt_waits() -> None:
 
 
 def test_a_tenant_gets_at_most_its_share_and_at_least_the_minimum() -> None:
-    amounts = FairAmounts(size=20, share=10, minimum=2)
+    amounts = FairBudget(size=20, share=10, minimum=2)
     assert amounts.request("a", 1, 10) and not amounts.request("a", 2, 1)
     assert amounts.request("b", 1, 10) and not amounts.request("c", 1, 3)
     assert amounts.request("c", 1, 2)

@@ -4,7 +4,7 @@ fails if one is missing."""
 from __future__ import annotations
 
 import pytest
-from knarr.client.errors import of_status
+from knarr.client.errors import error_from_status
 from knarr.errors import REASONS, OpenError, StatusError, cause
 
 CAUSES = [
@@ -119,7 +119,7 @@ def test_open_error_has_a_hint() -> None:
 @pytest.mark.parametrize("reason", ["NotFound", "AlreadyExists", "Conflict", "Invalid", "Forbidden", "Expired"])
 def test_the_servers_class_catches_the_clients_error(reason: str) -> None:
     served = StatusError.by_reason[reason]("why", {"causes": [{"field": "a"}]})
-    received = of_status(served.status())
+    received = error_from_status(served.status())
     assert isinstance(received, type(served)) and received.status() == served.status()
     assert served.causes == received.causes() == [{"field": "a"}]
 

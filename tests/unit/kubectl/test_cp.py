@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 from knarr.client.copy import packed_name
-from knarr.kubectl.commands.cp import Spec, parse
+from knarr.kubectl.commands.cp import FileSpec, parse_file_spec
 from knarr.kubectl.errors import CommandError
 
 
 def test_files_here_and_in_containers() -> None:
-    assert parse("folder/file") == Spec("folder/file")
-    assert parse("web:/tmp/folder/") == Spec("/tmp/folder", "web")
-    assert parse("here/web:file") == Spec("file", "web", "here")
+    assert parse_file_spec("folder/file") == FileSpec("folder/file")
+    assert parse_file_spec("web:/tmp/folder/") == FileSpec("/tmp/folder", "web")
+    assert parse_file_spec("here/web:file") == FileSpec("file", "web", "here")
     for wrong in (":file", "a/b/web:file"):
         with pytest.raises(CommandError, match="filespec must match the canonical format"):
-            parse(wrong)
+            parse_file_spec(wrong)
 
 
 @pytest.mark.parametrize(

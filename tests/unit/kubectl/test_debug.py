@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.generators.debug import DebugOptions, copy_pod, ephemeral_container, may_lack_rights, node_pod
+from knarr.kubectl.generators.debug import DebugOptions, copy_pod, ephemeral_container, may_lack_capabilities, node_pod
 
 POD: dict[str, Any] = {
     "metadata": {"name": "web", "namespace": "here", "uid": "1", "labels": {"app": "web"}, "annotations": {"a": "b"}},
@@ -65,7 +65,7 @@ def test_the_rights_of_a_profile(profile: str, security: dict[str, Any] | None) 
     container = ephemeral_container(DebugOptions(profile, "tools"), "debugger", "")
     assert container.get("securityContext") == security
     granted = profile in ("general", "netadmin", "sysadmin")
-    assert may_lack_rights({"spec": {"securityContext": {"runAsUser": 7}}}, container) == granted
+    assert may_lack_capabilities({"spec": {"securityContext": {"runAsUser": 7}}}, container) == granted
 
 
 def test_a_pod_on_a_node() -> None:

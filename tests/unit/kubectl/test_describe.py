@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.kubectl.describe.access import rows
-from knarr.kubectl.describe.amounts import limits, requests
-from knarr.kubectl.describe.generic import title
+from knarr.kubectl.describe.access import policy_rule_rows
+from knarr.kubectl.describe.amounts import pod_limits, pod_requests
+from knarr.kubectl.describe.generic import field_title
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, duration
 from knarr.values import selector_text
@@ -53,7 +53,7 @@ def test_duration(seconds: float, expected: str) -> None:
     ],
 )
 def test_titles_of_fields(field: str, expected: str) -> None:
-    assert title(field) == expected
+    assert field_title(field) == expected
 
 
 def test_selector() -> None:
@@ -89,7 +89,7 @@ def test_rules_are_split_by_resource() -> None:
         {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list"]},
         {"nonResourceURLs": ["/healthz"], "verbs": ["get"]},
     ]
-    assert rows(rules) == [
+    assert policy_rule_rows(rules) == [
         ("", ["/healthz"], [], ["get"]),
         ("pods", [], [], ["list", "get"]),
         ("deployments/scale", [], [], ["list"]),
@@ -107,7 +107,10 @@ def test_requests_count_containers_that_run_together() -> None:
         "containers": [container("a", "100m"), container("b", "300m")],
         "overhead": {"cpu": "50m", "memory": "1Mi"},
     }
-    assert {name: str(amount) for name, amount in requests({"spec": spec}).items()} == {"cpu": "1050m", "memory": "1Mi"}
-    assert {name: str(amount) for name, amount in limits({"spec": spec}).items()} == {"cpu": "1050m"}
+    assert {name: str(amount) for name, amount in pod_requests({"spec": spec}).items()} == {
+        "cpu": "1050m",
+        "memory": "1Mi",
+    }
+    assert {name: str(amount) for name, amount in pod_limits({"spec": spec}).items()} == {"cpu": "1050m"}
     spec["initContainers"].append(container("late", "900m"))
-    assert str(requests({"spec": spec})["cpu"]) == "1150m"
+    assert str(pod_requests({"spec": spec})["cpu"]) == "1150m"

@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.kubectl.commands.autoscale import target
+from knarr.kubectl.commands.autoscale import parse_metric_target
 from knarr.kubectl.commands.create.deployment import container_name
-from knarr.kubectl.commands.create.ingress import certificates, rules
+from knarr.kubectl.commands.create.ingress import parse_rules, parse_tls_entries
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.generators import sources
-from knarr.kubectl.generators.objects import amounts, metadata, number_or_name, pairs
+from knarr.kubectl.generators.objects import metadata, parse_int_or_string, parse_labels, parse_quantities
 from knarr.kubectl.generators.selectors import label_selector
 from knarr.values import config_key, label_value, port_name, qualified_name, subdomain, variable
 
@@ -60,18 +60,18 @@ def test_a_selector_that_makes_no_sense() -> None:
 
 
 def test_pairs_and_amounts() -> None:
-    assert pairs("a=b,c=") == {"a": "b", "c": ""}
-    assert amounts("cpu=0.5,memory=1Gi") == {"cpu": "500m", "memory": "1Gi"}
-    assert amounts("") == {}
+    assert parse_labels("a=b,c=") == {"a": "b", "c": ""}
+    assert parse_quantities("cpu=0.5,memory=1Gi") == {"cpu": "500m", "memory": "1Gi"}
+    assert parse_quantities("") == {}
     for wrong in ("a", "a=b=c"):
         with pytest.raises(CommandError, match=f"unexpected label spec: {wrong}"):
-            pairs(wrong)
+            parse_labels(wrong)
         with pytest.raises(CommandError, match="Invalid argument syntax"):
-            amounts(wrong)
+            parse_quantities(wrong)
 
 
 def test_number_or_name() -> None:
-    assert [number_or_name(text) for text in ("80", "http", "50%")] == [80, "http", "50%"]
+    assert [parse_int_or_string(text) for text in ("80", "http", "50%")] == [80, "http", "50%"]
 
 
 def test_metadata_is_in_the_order_of_kubernetes() -> None:
@@ -88,13 +88,13 @@ def test_metadata_is_in_the_order_of_kubernetes() -> None:
     ],
 )
 def test_target_of_an_autoscaler(resource: str, text: str, wanted: dict[str, Any]) -> None:
-    assert target(resource, text) == wanted
+    assert parse_metric_target(resource, text) == wanted
 
 
 def test_ingress() -> None:
     given = ("a.b/x*=web:80,tls=cert", "a.b/=web:http", "c.d/=web:80,tls=cert", "/all=web:80")
-    assert certificates(given) == [{"hosts": ["a.b", "c.d"], "secretName": "cert"}]
-    found = rules(given)
+    assert parse_tls_entries(given) == [{"hosts": ["a.b", "c.d"], "secretName": "cert"}]
+    found = parse_rules(given)
     assert [rule.get("host") for rule in found] == ["a.b", "c.d", None]
     paths = [(path["path"], path["pathType"]) for path in found[0]["http"]["paths"]]
     assert paths == [("/x", "Prefix"), ("/", "Exact")]
@@ -106,11 +106,11 @@ def test_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "folder" / "b").write_bytes(b"2")
     (tmp_path / "a").write_bytes(b"1")
     given = [f"{tmp_path}/a", f"key={tmp_path}/a", f"{tmp_path}/folder"]
-    assert list(sources.files(given)) == [("a", b"1"), ("key", b"1"), ("b", b"2")]
-    assert list(sources.literals(["a=b=c"])) == [("a", b"b=c")]
+    assert list(sources.read_files(given)) == [("a", b"1"), ("key", b"1"), ("b", b"2")]
+    assert list(sources.parse_literals(["a=b=c"])) == [("a", b"b=c")]
     monkeypatch.setenv("FROM_HERE", "x")
     (tmp_path / "env").write_text("\ufeffA=1\r\n# comment\n\n  B=2 \nFROM_HERE\n")
-    found = list(sources.variables([f"{tmp_path}/env"], "config"))
+    found = list(sources.read_env_files([f"{tmp_path}/env"], "config"))
     assert found == [("A", b"1"), ("B", b"2 "), ("FROM_HERE", b"x")]
 
 
@@ -125,13 +125,13 @@ def test_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_wrong_sources(source: str, why: str) -> None:
     with pytest.raises(CommandError, match=why):
-        list(sources.files([source]))
+        list(sources.read_files([source]))
 
 
 def test_hash_of_a_config_map() -> None:
     item = {"kind": "ConfigMap", "metadata": {"name": ""}}
-    assert sources.with_hash(item, data={}) == "-42745tchd9"  # from kubectl's own test
-    assert sources.with_hash(item, data={"one": ""}) == "-9g67k2htb6"
+    assert sources.name_with_hash(item, data={}) == "-42745tchd9"  # from kubectl's own test
+    assert sources.name_with_hash(item, data={"one": ""}) == "-9g67k2htb6"
 
 
 def test_formats() -> None:

@@ -14,15 +14,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from knarr import _core
-from knarr.api._names import complete
+from knarr.api._names import complete_kind
 from knarr.api.apps.v1.deployment import KIND
 from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
 from knarr.kubectl.apply import create_patch as patches
 from knarr.kubectl.apply.patch_schema import Schema, schema
-from knarr.kubectl.apply.patcher import Update, three_way_patch, two_way_patch
+from knarr.kubectl.apply.patcher import Patcher, three_way_patch, two_way_patch
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.mutation import with_configuration
+from knarr.kubectl.resource.mutation import with_last_applied
 from knarr.kubectl.session import Place
 from knarr.values import apply_patch
 
@@ -87,7 +87,7 @@ def machinery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_core.Machin
     path: Path = tmp_path_factory.mktemp("store")
     store = _core.Store.open(str(path / "store"), fsync=False)
     served = _core.Machinery(store, files("knarr.api").joinpath("_tables", "types.json.zz").read_bytes())
-    served.add_kinds([(complete(KIND).encode(), {})])
+    served.add_kinds([(complete_kind(KIND).encode(), {})])
     yield served
     del served
     store.close()
@@ -117,20 +117,20 @@ def without_nulls(value: Any) -> Any:
 @SHARED
 @given(DEPLOYMENT, DEPLOYMENT)
 def test_the_patch_between_two_objects_makes_the_second(machinery: _core.Machinery, old: Object, new: Object) -> None:
-    assert patched(machinery, old, patches.strategic(DEPLOYMENTS, old, new)) == new
+    assert patched(machinery, old, patches.two_way_strategic_patch(DEPLOYMENTS, old, new)) == new
 
 
 @SHARED
 @given(DEPLOYMENT, DEPLOYMENT)
 def test_applying_makes_the_wanted_object(machinery: _core.Machinery, old: Object, new: Object) -> None:
-    assert patched(machinery, old, patches.strategic_apply(DEPLOYMENTS, old, new, old)) == new
+    assert patched(machinery, old, patches.three_way_strategic_patch(DEPLOYMENTS, old, new, old)) == new
 
 
 @SHARED
 @given(DEPLOYMENT, DEPLOYMENT, DEPLOYMENT)
 def test_applying_wins_against_others(machinery: _core.Machinery, old: Object, new: Object, live: Object) -> None:
     """Whatever others have done meanwhile, all fields of the configuration have their values afterwards."""
-    result = patched(machinery, live, patches.strategic_apply(DEPLOYMENTS, old, new, live))
+    result = patched(machinery, live, patches.three_way_strategic_patch(DEPLOYMENTS, old, new, live))
     assert includes(result, new)
 
 
@@ -145,20 +145,20 @@ def includes(have: Any, wanted: Any) -> bool:
 @given(DEPLOYMENT)
 def test_nothing_to_do_is_an_empty_patch(item: Object) -> None:
     item["metadata"].pop("finalizers", None)
-    assert patches.strategic_apply(DEPLOYMENTS, item, item, item) == {}
+    assert patches.three_way_strategic_patch(DEPLOYMENTS, item, item, item) == {}
 
 
 @given(DEPLOYMENT, DEPLOYMENT)
 def test_merge_patches(old: Object, new: Object) -> None:
-    assert apply_patch(old, patches.merge(old, new), "merge") == new
-    assert apply_patch(old, patches.merge_apply(old, new, old), "merge") == new
-    assert patches.merge_apply(new, new, new) == {}
+    assert apply_patch(old, patches.two_way_merge_patch(old, new), "merge") == new
+    assert apply_patch(old, patches.three_way_merge_patch(old, new, old), "merge") == new
+    assert patches.three_way_merge_patch(new, new, new) == {}
 
 
 @SHARED
 @given(DEPLOYMENT, DEPLOYMENT, DEPLOYMENT)
 def test_patches_without_a_server(machinery: _core.Machinery, old: Object, new: Object, live: Object) -> None:
-    patch = patches.strategic_apply(DEPLOYMENTS, old, new, live)
+    patch = patches.three_way_strategic_patch(DEPLOYMENTS, old, new, live)
     kind = {"apiVersion": "apps/v1", "kind": "Deployment"}
     assert without_nulls(apply_patch(kind | live, patch, "strategic")) == kind | patched(machinery, live, patch)
 
@@ -171,7 +171,7 @@ def containers(*items: Object) -> Object:
 
 
 def check(kind: str, applied: Object, wanted: Object, live: Object, expected: Object) -> None:
-    assert patches.strategic_apply(known(kind), applied, wanted, live) == expected
+    assert patches.three_way_strategic_patch(known(kind), applied, wanted, live) == expected
 
 
 def test_a_changed_and_a_deleted_item() -> None:
@@ -252,11 +252,11 @@ def pod(images: dict[str, str], **labels: str) -> Object:
     ],
 )
 def test_apply_without_overwrite_fails_only_for_fields_that_others_changed(desired, live, field):
-    applied = with_configuration(pod({"a": "1", "b": "1"}, k="1"))["metadata"]["annotations"]
+    applied = with_last_applied(pod({"a": "1", "b": "1"}, k="1"))["metadata"]["annotations"]
     live["metadata"] |= {"annotations": applied, "resourceVersion": "7"}
     place = Place(Served(Resource("", "v1", "pods", "Pod"), (), frozenset(), frozenset(), True), "here", "web")
     session = Mock()
-    update = Update(session, place, with_configuration(desired), {}, overwrite=False)
+    update = Patcher(session, place, with_last_applied(desired), {}, overwrite=False)
     if field:
         with pytest.raises(CommandError) as raised:
             update.send(live)

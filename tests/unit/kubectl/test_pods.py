@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.client.workloads import by_activity, by_logging, selector_of
+from knarr.client.workloads import exec_sort_key, logs_sort_key, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.workloads.pods import container_to_use
 from knarr.values import selector_text
@@ -30,11 +30,11 @@ def test_the_pod_that_has_been_ready_for_longest_is_first() -> None:
         pod("old", ready="2026-01-01T00:01:00Z"),
     ]
     rest = ["pending", "unassigned"]
-    assert [each["metadata"]["name"] for each in sorted(found, key=by_logging)] == [
+    assert [each["metadata"]["name"] for each in sorted(found, key=logs_sort_key)] == [
         *("old", "new", "restarted", "unready"),
         *rest,
     ]
-    assert [each["metadata"]["name"] for each in sorted(found, key=by_activity)] == [
+    assert [each["metadata"]["name"] for each in sorted(found, key=exec_sort_key)] == [
         *("old", "new", "unready", "restarted"),
         *rest,
     ]

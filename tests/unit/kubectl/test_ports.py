@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from knarr.client.errors import InputError
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.remote.ports import Port, addresses, parse_ports
+from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
 
 POD = {
     "kind": "Pod",
@@ -69,7 +69,7 @@ def test_wrong_ports(word: str, item: dict[str, object], why: str) -> None:
 
 
 def test_addresses_and_which_of_them_must_work() -> None:
-    assert addresses(["localhost"]) == {"127.0.0.1": False, "::1": False}
-    assert addresses(["localhost", "10.0.0.1"]) == {"10.0.0.1": True, "127.0.0.1": False, "::1": False}
+    assert parse_listen_addresses(["localhost"]) == {"127.0.0.1": False, "::1": False}
+    assert parse_listen_addresses(["localhost", "10.0.0.1"]) == {"10.0.0.1": True, "127.0.0.1": False, "::1": False}
     with pytest.raises(CommandError, match=r"example\.com is not a valid IP"):
-        addresses(["example.com"])
+        parse_listen_addresses(["example.com"])

@@ -11,9 +11,14 @@ import pytest
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.tunnel import Tunnel
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.proxy.server import Filter, Server, patterns
+from knarr.kubectl.proxy.server import Filter, Server, compile_patterns
 
-FILTER = Filter(patterns("^.*"), patterns("^localhost$"), patterns("^/api/.*/exec,^/secret"), patterns("^PUT$"))
+FILTER = Filter(
+    compile_patterns("^.*"),
+    compile_patterns("^localhost$"),
+    compile_patterns("^/api/.*/exec,^/secret"),
+    compile_patterns("^PUT$"),
+)
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
@@ -90,7 +95,7 @@ def test_nothing_follows_a_request(headers: str, body: bytes) -> None:
 
 def test_patterns_are_checked() -> None:
     with pytest.raises(CommandError, match="no regular expression"):
-        patterns("a,(")
+        compile_patterns("a,(")
 
 
 def test_a_server_behind_a_proxy_is_rejected_without_showing_the_password() -> None:

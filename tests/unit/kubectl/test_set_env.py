@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 from knarr.kubectl import main
-from knarr.kubectl.commands.set_.env import parse, update_variables
+from knarr.kubectl.commands.set_.env import parse_env_changes, update_variables
 from knarr.kubectl.errors import CommandError
 
 
 def test_parse() -> None:
-    assert parse(["A=b=c", "B=", "C-"]) == ([{"name": "A", "value": "b=c"}, {"name": "B"}], ["C"])
+    assert parse_env_changes(["A=b=c", "B=", "C-"]) == ([{"name": "A", "value": "b=c"}, {"name": "B"}], ["C"])
     with pytest.raises(CommandError, match="can not both modify and remove"):
-        parse(["A=b", "A-"])
+        parse_env_changes(["A=b", "A-"])
     with pytest.raises(CommandError, match='"1" is not a valid key name'):
-        parse(["1=b"])
+        parse_env_changes(["1=b"])
 
 
 def test_updated() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
 import pytest
-from knarr.load.processes import RoleProcess, control_plane, listener
+from knarr.load.processes import RoleProcess, find_control_plane, listener_pid
 
 PROGRAM = """
 import socket, sys
@@ -51,8 +51,8 @@ def accept(process: subprocess.Popen[str], count: int) -> None:
 def test_a_listener_in_another_namespace_is_not_ours(start: Start) -> None:
     own, port = start("kube-apiserver", "127.0.0.2", 0)
     start("kube-apiserver", "", port, prefix=("unshare", "--net"))
-    assert listener("127.0.0.2", port) == own.pid
-    assert listener("127.0.0.3", port) is None
+    assert listener_pid("127.0.0.2", port) == own.pid
+    assert listener_pid("127.0.0.3", port) is None
 
 
 def test_the_etcd_of_another_cluster_is_left_alone(start: Start) -> None:
@@ -60,7 +60,7 @@ def test_the_etcd_of_another_cluster_is_left_alone(start: Start) -> None:
     etcd, etcd_port = start("etcd", "127.0.0.1", 0)
     server, port = start("kube-apiserver", "127.0.0.1", 0, etcd_port)
     accept(etcd, 1)
-    assert control_plane([("127.0.0.1", port)]) == [
+    assert find_control_plane([("127.0.0.1", port)]) == [
         RoleProcess("etcd", etcd.pid),
         RoleProcess("kube-apiserver", server.pid),
     ]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.refusal import Refusal
-from knarr.load.scenario import Create, List, Together, Watch, find, parse, shipped
+from knarr.load.scenario import Create, List, Together, Watch, find, included_scenarios, parse
 from knarr.load.steps import LABEL, with_run_label
 
 MANUAL = Path(__file__).parents[3] / "docs" / "load.md"
@@ -16,8 +16,8 @@ MAP = "object: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
 
 
 def test_shipped_scenarios_are_valid_and_described() -> None:
-    assert shipped() == ["churn", "density", "failover", "list-storm", "rollout", "watch-storm"]
-    for name in shipped():
+    assert included_scenarios() == ["churn", "density", "failover", "list-storm", "rollout", "watch-storm"]
+    for name in included_scenarios():
         assert find(name, {}).steps
         assert f"| `{name}` |" in MANUAL.read_text()
 

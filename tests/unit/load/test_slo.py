@@ -10,7 +10,7 @@ import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 from knarr.load.host import connection_budget, is_local
-from knarr.load.html_report import comparison_page, page
+from knarr.load.html_report import comparison_page, render_page
 from knarr.load.report import compare, text
 from knarr.load.server_metrics import Metrics
 from knarr.load.server_metrics import rows as served
@@ -65,7 +65,7 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     assert "killed etcd at 1.0 s: requests succeeded again after 0.25 s" in text(result)
     assert "etcd     1.0 s  1.00   0.50        9 MiB" in text(result)
     assert "the nodes shared 1 connections" in text(result) and "1 of the nodes were not Ready" in text(result)
-    shown = page(result)
+    shown = render_page(result)
     assert "<b>" not in shown and "<i>" not in shown and "http://" not in shown and "<script" not in shown
     plots = [part.split("</svg>")[0] for part in shown.split("<svg")[1:]]
     assert len(plots) == 4

@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.claim import ALIAS_BYTES_MAX, ClaimError, Mark, NamespaceState, is_ours
+from knarr.network.claim import ALIAS_BYTES_MAX, ClaimError, NamespaceState, OwnerMark, check_ownership
 
-OURS, THEIRS = Mark("aaaaaaaaaa", "/var/lib/ours"), Mark("bbbbbbbbbb", "/srv/theirs")
+OURS, THEIRS = OwnerMark("aaaaaaaaaa", "/var/lib/ours"), OwnerMark("bbbbbbbbbb", "/srv/theirs")
 NOBODYS, REFUSED, GONE = "nobody's", "the node of the cluster in /srv/theirs", "pods of the deleted cluster in"
 
 
@@ -31,13 +31,13 @@ NOBODYS, REFUSED, GONE = "nobody's", "the node of the cluster in /srv/theirs", "
         (None, False, False, False, NOBODYS),
     ],
 )
-def test_whose_it_is(mark: Mark | None, bound: bool, data: bool, used: bool, expected: str) -> None:
+def test_whose_it_is(mark: OwnerMark | None, bound: bool, data: bool, used: bool, expected: str) -> None:
     found = NamespaceState(mark, bound, data, used)
     if expected in ("ours", NOBODYS):
-        assert is_ours(found, OURS.node, "knarr0") is (expected == "ours")
+        assert check_ownership(found, OURS.node, "knarr0") is (expected == "ours")
         return
     with pytest.raises(ClaimError) as raised:
-        is_ours(found, OURS.node, "knarr0")
+        check_ownership(found, OURS.node, "knarr0")
     assert expected in raised.value.message
     assert raised.value.hint.endswith("or run this one in another network namespace")
     if mark is not None:
@@ -46,14 +46,14 @@ def test_whose_it_is(mark: Mark | None, bound: bool, data: bool, used: bool, exp
 
 @given(st.text(st.characters(exclude_categories=("Cs",)), min_size=1))
 def test_a_mark_is_read_as_it_was_written(directory: str) -> None:
-    mark = Mark("0123456789", directory)
+    mark = OwnerMark("0123456789", directory)
     text = mark.text()
     assert len(text.encode()) <= ALIAS_BYTES_MAX
-    read = Mark.parse(text)
+    read = OwnerMark.parse(text)
     assert read is not None and read.node == mark.node and directory.startswith(read.directory)
     assert read == mark or len(directory.encode()) > ALIAS_BYTES_MAX - 11
 
 
 @pytest.mark.parametrize("text", ["", "uplink", "uplink "])
 def test_what_is_no_mark(text: str) -> None:
-    assert Mark.parse(text) is None
+    assert OwnerMark.parse(text) is None

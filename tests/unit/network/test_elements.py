@@ -19,7 +19,7 @@ from knarr.network.elements import (
     affinity_ids,
     assign_numbers,
     difference,
-    merged,
+    merge_elements,
     service_elements,
 )
 from knarr.network.linux import conntrack
@@ -294,7 +294,7 @@ def test_a_difference_leads_from_one_to_the_other(
 
 def test_the_first_service_keeps_an_address_that_two_claim() -> None:
     one, two = Elements({"services": {"a": "goto of_1"}}), Elements({"services": {"a": "goto of_2"}})
-    assert merged([one, two]).maps == {"services": {"a": "goto of_1"}}
+    assert merge_elements([one, two]).maps == {"services": {"a": "goto of_1"}}
 
 
 def test_commands_delete_before_they_add() -> None:

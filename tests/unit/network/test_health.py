@@ -8,7 +8,7 @@ import json
 import socket
 
 import pytest
-from knarr.network.service_proxy.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
+from knarr.network.service_proxy.health import UPDATE_SECONDS_MAX, HealthPorts, count_local_endpoints, is_eligible
 from knarr.network.service_proxy.metrics import SYNC
 from knarr.network.services import Backends, Endpoint, Slice
 
@@ -34,7 +34,7 @@ async def test_a_port_says_how_many_endpoints_are_here() -> None:
     endpoints = (Endpoint("10.0.0.1", local=True), Endpoint("10.0.0.2"), Endpoint("10.0.0.3", ready=False, local=True))
     behind = Backends({"a": Slice("d", "a", "web", 4, (), endpoints)})
     async with HealthPorts() as health:
-        await health.apply({port: (KEY, local_endpoints(behind))})
+        await health.apply({port: (KEY, count_local_endpoints(behind))})
         code, headers, told = await ask(port)
         assert (code, headers["X-Load-Balancing-Endpoint-Weight"]) == (200, "1")
         assert json.loads(told) == {
@@ -42,7 +42,7 @@ async def test_a_port_says_how_many_endpoints_are_here() -> None:
             "localEndpoints": 1,
             "serviceProxyHealthy": True,
         }
-        await health.apply({port: (KEY, local_endpoints(Backends()))})
+        await health.apply({port: (KEY, count_local_endpoints(Backends()))})
         assert (await ask(port))[0] == 503
         await health.apply({})
         with socket.create_server(("", port)):

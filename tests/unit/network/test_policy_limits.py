@@ -145,7 +145,7 @@ async def test_many_watches_that_deliver_the_same_pod_become_one(copies: int) ->
     peers, other = PeerWatches(lambda _: watch, Latch()), Scope("b", "k")
     scopes = {other, *(Scope("a", f"!k{n}") for n in range(copies))}
     peers.set_needed(scopes)
-    peers.count_copies(Scope("a", "!k0"), ("a", "web"))
+    peers.widen_if_duplicated(Scope("a", "!k0"), ("a", "web"))
     peers.set_needed(scopes)
     assert peers.scopes == (scopes if copies == COPIES_MAX else {other, Scope("a")})
     peers.pause()

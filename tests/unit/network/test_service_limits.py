@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from knarr.network.elements import Elements, difference, service_elements, split_by_port
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.service_proxy import service_state
-from knarr.network.service_proxy.service_limits import fit
+from knarr.network.service_proxy.service_limits import trim_to_limit
 from knarr.network.service_proxy.service_state import State
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
@@ -32,7 +32,7 @@ def test_a_service_never_has_more_elements_than_its_limit(
     service = Service("d", "s", ("10.96.0.5",), external, own, **options)
     behind = tuple(Endpoint(f"10.244.0.{n}", local=n % 2 == 0, ready=n % 3 != 1) for n in range(endpoints))
     part = Slice("d", "a", "s", 4, tuple((each.name, "udp", each.port) for each in own), behind)
-    fitted = fit(service, Backends({"a": part}), limit)
+    fitted = trim_to_limit(service, Backends({"a": part}), limit)
     maps = service_elements(fitted.service, fitted.backends, {}).maps
     assert sum(map(len, maps.values())) <= fitted.entries <= limit
     assert bool(fitted.omitted) == (fitted.needed > limit)

@@ -22,10 +22,10 @@ import tempfile
 from pathlib import Path
 
 from knarr.containerd import Client, Error
-from knarr.containerd.archive import processors
+from knarr.containerd.archive import host_architectures
 from knarr.kits.oci import Archive, add_file
 from knarr.kits.system.paths import socket_dir, write_atomic
-from knarr.kits.system.process import Process, boot_id, running
+from knarr.kits.system.process import Process, boot_id, find_by_arguments
 from knarr.kits.tasks import report_healthy, supervise
 
 from ..config import AgentConfig
@@ -77,7 +77,7 @@ class Containerd:
         """Adopt or start containerd, and wait until its CRI responds. Raises AgentError."""
         self._process = self.running()
         if self._systemd_cgroup is None:  # The agent asks for the driver only at its start, so it must not change.
-            await asyncio.to_thread(self._prepare)
+            await asyncio.to_thread(self._prepare_first_start)
         if self._process is None:
             self._spawn()
         else:
@@ -106,7 +106,7 @@ class Containerd:
             await self._process.ended()
         self._process = None
         if not self._stopping:
-            raise AgentError(f"containerd ended; {self._log_tail()}")
+            raise AgentError(f"containerd ended; {self._log_hint()}")
 
     async def stop(self) -> None:
         """Stop the process; shims and containers keep running."""
@@ -118,7 +118,7 @@ class Containerd:
         for path in (self._pid_file, self.socket, Path(f"{self.socket}.ttrpc")):
             path.unlink(missing_ok=True)
 
-    def end_shims(self) -> None:
+    def kill_shims(self) -> None:
         """Kill this containerd's leftover shims. Shims are left over if containerd exited while starting them, or
         if its data was deleted. Blocks."""
         for shim, sandbox in self._shims():
@@ -128,22 +128,22 @@ class Containerd:
     def _shims(self) -> list[tuple[Process, str]]:
         """The running shims of this containerd, each with the id of its sandbox."""
         found = []
-        for process in running(b"-address", os.fsencode(self.socket)):
+        for process in find_by_arguments(b"-address", os.fsencode(self.socket)):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
                 program, *arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
                 if os.path.basename(program).startswith(b"containerd-shim"):
                     found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
         return found
 
-    def _prepare(self) -> None:
+    def _prepare_first_start(self) -> None:
         """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
         in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
         if in_use:
-            self._systemd_cgroup = "SystemdCgroup = true" in _read(self.config_file)
+            self._systemd_cgroup = "SystemdCgroup = true" in _read_text_or_empty(self.config_file)
         else:
             self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
         record = self.dir / "boot-id"
-        if _read(record) != boot_id():
+        if _read_text_or_empty(record) != boot_id():
             if not in_use:
                 self._clear_state()
             self.dir.mkdir(parents=True, exist_ok=True)
@@ -163,7 +163,7 @@ class Containerd:
     def running(self) -> Process | None:
         """The running containerd of this data directory, whoever started it. It is found by its command line, because
         its starter may have been killed before it wrote the pid file."""
-        found = running(b"--config", os.fsencode(self.config_file))
+        found = find_by_arguments(b"--config", os.fsencode(self.config_file))
         return found[0] if found else None
 
     def _write_pid_file(self, process: Process) -> None:
@@ -205,7 +205,7 @@ class Containerd:
         try:
             await wait_for_cri(self.endpoint, self._process)
         except AgentError as error:
-            raise AgentError(error.message, self._log_tail()) from None
+            raise AgentError(error.message, self._log_hint()) from None
 
     async def _ensure_sandbox_image(self) -> None:
         """Make sure that the sandbox image exists; no registry has knarr's own. Raises AgentError."""
@@ -213,7 +213,7 @@ class Containerd:
         try:
             found = await runtime.image(self._config.sandbox_image)
         except RuntimeCallError as error:
-            raise AgentError(f"containerd could not list its images: {error}", self._log_tail()) from None
+            raise AgentError(f"containerd could not list its images: {error}", self._log_hint()) from None
         finally:
             await runtime.close()
         if found is None:
@@ -224,11 +224,11 @@ class Containerd:
                     async with asyncio.timeout(CALL_SECONDS):
                         await load_images(self.endpoint, archive, snapshotter(self.dir))
                 except TimeoutError:
-                    raise AgentError("containerd did not load the sandbox image in time", self._log_tail()) from None
+                    raise AgentError("containerd did not load the sandbox image in time", self._log_hint()) from None
             await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
-    def _log_tail(self) -> str:
-        lines = _read(self.dir / "containerd.log").splitlines()
+    def _log_hint(self) -> str:
+        lines = _read_text_or_empty(self.dir / "containerd.log").splitlines()
         worst = [
             line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")
         ]
@@ -278,13 +278,13 @@ class Containerd:
         if unpacker != "overlayfs":  # since 2.1 the transfer service pulls, and by default it knows only overlayfs
             lines += [
                 '[[plugins."io.containerd.transfer.v1.local".unpack_config]]',
-                f'  platform = "linux/{processors()[0]}"',
+                f'  platform = "linux/{host_architectures()[0]}"',
                 f"  snapshotter = {q(unpacker)}",
             ]
         return "\n".join(lines) + "\n"
 
 
-def _read(path: Path) -> str:
+def _read_text_or_empty(path: Path) -> str:
     return path.read_text(errors="replace") if path.exists() else ""
 
 

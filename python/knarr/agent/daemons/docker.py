@@ -27,7 +27,7 @@ BOOT_SECONDS = 300.0
 POLL_SECONDS = 0.2
 
 
-def runtime_of(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
+def create_docker_runtime(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
     """Create the runtime client without contacting the Engine. Raises AgentError if CNI plugins are missing."""
     folder = config.data_dir / "agent" / "docker"
     plugins = Plugins(cni_bin_dir(config.cni_bin_dirs), config.cni_dir / "net.d", config.cni_dir / "results")
@@ -48,7 +48,7 @@ def oom_score_min() -> int:
 
 async def start(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
     """Wait for the Engine, and load the sandbox image if it is missing. Raises AgentError."""
-    runtime = runtime_of(config, registries)
+    runtime = create_docker_runtime(config, registries)
     try:
         await wait_for_engine(config.docker_endpoint, BOOT_SECONDS)
         if await runtime.image(config.sandbox_image) is None:

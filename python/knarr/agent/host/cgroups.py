@@ -35,7 +35,7 @@ V2_CONTROLLERS = "+cpu +memory +pids +cpuset"
 LIMIT_FILES = ("cpu.max", "cpu.cfs_quota_us", "memory.max", "memory.limit_in_bytes", "pids.max")
 
 
-class Interface(NamedTuple):
+class InterfaceCounters(NamedTuple):
     """A network interface's counters, in the order of /proc/net/dev."""
 
     name: str
@@ -67,7 +67,7 @@ def root_path(instance: str, driver: CgroupDriver) -> str:
     return slices.path_of(f"knarr{instance}") if driver == "systemd" else f"/knarr-{instance}"
 
 
-def class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> str:
+def qos_class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> str:
     """The group that holds the pods of a QoS class, or a group below it."""
     parts = below if qos == "Guaranteed" else (qos.lower(), *below)
     if driver == "systemd":
@@ -75,9 +75,9 @@ def class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> st
     return "/".join((root_path(instance, driver), "kubepods", *parts))
 
 
-def parent_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgroupfs") -> str:
+def pod_cgroup_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgroupfs") -> str:
     """The CRI's cgroup_parent for a pod. qos: Guaranteed, Burstable or BestEffort."""
-    return class_path(instance, qos, driver, f"pod{uid}")
+    return qos_class_path(instance, qos, driver, f"pod{uid}")
 
 
 def missing_controller_message(name: str) -> str:
@@ -97,7 +97,7 @@ class Cgroups:
     def detect(root: Path = ROOT) -> Cgroups:
         return Cgroups(root, (root / "cgroup.controllers").exists())
 
-    def _folders(self, path: str) -> Iterator[tuple[str, Path]]:
+    def _controller_directories(self, path: str) -> Iterator[tuple[str, Path]]:
         """Yield the controller and directory of each v1 hierarchy, or the single directory on v2."""
         relative = path.lstrip("/")
         if self.unified:
@@ -133,7 +133,7 @@ class Cgroups:
         if path.endswith(slices.SUFFIX):
             slices.start(Path(path).name, limits, pids)
             return
-        for controller, folder in self._folders(path):
+        for controller, folder in self._controller_directories(path):
             if self.unified:
                 self._enable_controllers(folder)
             elif not set(controller.split(",")) & set(V1_CONTROLLERS):
@@ -141,10 +141,12 @@ class Cgroups:
             folder.mkdir(parents=True, exist_ok=True)
             if controller == "cpuset":
                 self._inherit_cpuset(folder)
-            for name, value in self._settings(controller, limits, pids):
-                _write(folder / name, value, required=name in LIMIT_FILES and not value.startswith(("max", "-1")))
+            for name, value in self._limit_settings(controller, limits, pids):
+                _write_setting(
+                    folder / name, value, required=name in LIMIT_FILES and not value.startswith(("max", "-1"))
+                )
 
-    def _settings(self, controller: str, limits: Limits, pids: int | None) -> Iterator[tuple[str, str]]:
+    def _limit_settings(self, controller: str, limits: Limits, pids: int | None) -> Iterator[tuple[str, str]]:
         period = limits.cpu_period or 100_000
         if self.unified or controller == "pids":
             yield "pids.max", str(pids or "max")
@@ -164,29 +166,29 @@ class Cgroups:
         for parent in [p for p in reversed(folder.parents) if p.is_relative_to(self.root)]:
             parent.mkdir(exist_ok=True)
             for controller in V2_CONTROLLERS.split():
-                _write(parent / "cgroup.subtree_control", controller)
+                _write_setting(parent / "cgroup.subtree_control", controller)
 
     def _inherit_cpuset(self, folder: Path) -> None:
         chain = [p for p in (folder, *folder.parents) if p.is_relative_to(self.root / "cpuset")]
         for group in reversed(chain[:-1]):
             for name in ("cpuset.cpus", "cpuset.mems"):
                 if (group / name).exists() and not (group / name).read_text().strip():
-                    _write(group / name, (group.parent / name).read_text().strip())
+                    _write_setting(group / name, (group.parent / name).read_text().strip())
 
     def remove(self, path: str, kill: bool = False) -> None:
         """Remove the group and those inside. kill: end what still runs in it (a process that left its container).
         Raises OSError if systemd cannot stop a slice."""
-        folders = [folder for _, folder in self._folders(path)]
+        folders = [folder for _, folder in self._controller_directories(path)]
         groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
         if not groups:
             return
         with metrics.CGROUPS.time("destroy"):
             if kill and path.endswith(slices.SUFFIX):
                 for group in groups:  # Kill first, or systemd adds another grace period.
-                    _kill(group)
+                    _kill_processes(group)
                 slices.stop(Path(path).name)
             for group in groups:
-                _remove(group, kill)
+                _remove_group(group, kill)
 
     def remove_node(self, instance: str) -> None:
         """Kill all pods of an agent and remove its groups, whichever driver created them. Raises OSError."""
@@ -238,7 +240,7 @@ class Cgroups:
             throttled_periods=cpu.get("nr_throttled", 0),
             throttled_ns=throttled,
             swap=swap,
-            disks=disk_io.of_cgroup(self._directory("blkio", path), self.unified),
+            disks=disk_io.read_cgroup_io(self._directory("blkio", path), self.unified),
         )
 
     def processes(self, path: str) -> int:
@@ -251,9 +253,9 @@ class Cgroups:
 
     def limit_processes(self, path: str, limit: int) -> None:
         """Set the group's pids.max. Does nothing if the group or the controller does not exist."""
-        _write(self._directory("pids", path) / "pids.max", str(limit))
+        _write_setting(self._directory("pids", path) / "pids.max", str(limit))
 
-    def interfaces(self, path: str) -> list[Interface]:
+    def interfaces(self, path: str) -> list[InterfaceCounters]:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
         folder = self._directory("memory", self._container_path(path))
         try:
@@ -263,14 +265,14 @@ class Cgroups:
             return []
 
 
-def interfaces(text: str) -> list[Interface]:
+def interfaces(text: str) -> list[InterfaceCounters]:
     """Parse /proc/net/dev, skipping loopback. Link names come from the pod and may contain control characters."""
     found = []
     for line in text.rstrip("\n").split("\n")[2:]:
         name, _, rest = line.partition(":")
         counts = [int(word) for word in rest.split()]
         if name.strip() != "lo":
-            found.append(Interface(name.strip(), *counts[:4], *counts[8:12]))
+            found.append(InterfaceCounters(name.strip(), *counts[:4], *counts[8:12]))
     return found
 
 
@@ -289,7 +291,7 @@ def _read_number(path: Path) -> int:
         return 0
 
 
-def _write(path: Path, value: str, required: bool = False) -> None:
+def _write_setting(path: Path, value: str, required: bool = False) -> None:
     try:
         path.write_text(value)
     except OSError as error:
@@ -305,7 +307,7 @@ def _read_pids(group: Path) -> list[int]:
         return []
 
 
-def _kill(group: Path) -> None:
+def _kill_processes(group: Path) -> None:
     for pid in _read_pids(group):
         try:
             os.kill(pid, signal.SIGKILL)
@@ -313,11 +315,11 @@ def _kill(group: Path) -> None:
             continue
 
 
-def _remove(group: Path, kill: bool) -> None:
+def _remove_group(group: Path, kill: bool) -> None:
     # A group stays busy briefly after its last process exits. Wait up to 62 ms, or 2 s after a kill.
     for attempt in range(10 if kill else 5):
         if kill:
-            _kill(group)
+            _kill_processes(group)
         try:
             group.rmdir()
             return

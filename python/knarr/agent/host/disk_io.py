@@ -23,10 +23,10 @@ class DiskIo(NamedTuple):
     writes_bytes: int
 
 
-def of_machine(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
+def read_machine_io(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
     """Read the I/O counters of all devices that have been used, by their path in /dev."""
     found = {}
-    for major, minor, name, *counts in _lines(diskstats):
+    for major, minor, name, *counts in _read_rows(diskstats):
         reads, _, sectors_read, _, writes, _, sectors_written = map(int, counts[:7])
         if reads or writes:
             sizes = sectors_read * _SECTOR_BYTES, sectors_written * _SECTOR_BYTES
@@ -34,15 +34,19 @@ def of_machine(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
     return found
 
 
-def of_cgroup(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
+def read_cgroup_io(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
     """Read a cgroup's I/O counters for each device."""
     if unified:
-        lines = _lines(directory / "io.stat")
+        lines = _read_rows(directory / "io.stat")
         devices = {number: dict(pair.split("=") for pair in pairs if "=" in pair) for number, *pairs in lines}
         keys = "rios", "rbytes", "wios", "wbytes"
         return tuple(DiskIo(number, *(int(each.get(key, 0)) for key in keys)) for number, each in devices.items())
     counts, sizes = (
-        {(line[0], line[1]): int(line[2]) for line in _lines(directory / f"blkio.throttle.{name}") if len(line) == 3}
+        {
+            (line[0], line[1]): int(line[2])
+            for line in _read_rows(directory / f"blkio.throttle.{name}")
+            if len(line) == 3
+        }
         for name in ("io_serviced_recursive", "io_service_bytes_recursive")
     )
     return tuple(
@@ -51,7 +55,7 @@ def of_cgroup(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
     )
 
 
-def _lines(path: Path) -> Iterator[list[str]]:
+def _read_rows(path: Path) -> Iterator[list[str]]:
     try:
         return (line.split() for line in path.read_text().splitlines() if line)
     except OSError:

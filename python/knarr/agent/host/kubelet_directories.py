@@ -49,7 +49,7 @@ def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
     return {place: folder for place, folder in places.items() if place != folder}
 
 
-def is_free(place: Path) -> bool:
+def has_no_files(place: Path) -> bool:
     """Whether the folder has no files. Empty folders and dead links may be left from before a reboot."""
     return not place.exists() or (place.is_dir() and all(p.is_dir() or not p.exists() for p in place.rglob("*")))
 
@@ -73,12 +73,12 @@ def make(config: AgentConfig) -> None:
         return
     # Ignore the socket directories: our own DaemonSets may have left files there before a reboot.
     kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
-    if not all(map(is_free, (*kubelet, LINKS))) or OWNER_FILE.exists():
+    if not all(map(has_no_files, (*kubelet, LINKS))) or OWNER_FILE.exists():
         log.warning(
             "host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{OWNER_FILE}"}
         )
         return
-    foreign = [place for place in MOUNT_POINTS if not is_free(place) or mounts.mount_points(place)]
+    foreign = [place for place in MOUNT_POINTS if not has_no_files(place) or mounts.mount_points(place)]
     FOREIGN_PATHS_FILE.write_text("".join(f"{place}\n" for place in foreign))
     write_atomic(OWNER_FILE, bytes(config.data_dir))
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):

@@ -25,7 +25,7 @@ SANDBOX_PIDS = 16
 PERIOD_SECONDS, BATCH_SECONDS = 2.0, 0.2
 
 
-def divide(total: int, namespaces: Mapping[str, str], used: Mapping[str, int]) -> dict[str, int]:
+def compute_pid_limits(total: int, namespaces: Mapping[str, str], used: Mapping[str, int]) -> dict[str, int]:
     """Return the limit of each pod. All mappings have the pods' cgroups as keys."""
     pod_counts, held = Counter(namespaces.values()), Counter[str]()
     for path, namespace in namespaces.items():
@@ -63,7 +63,9 @@ class PidShares:
 
     def rebalance(self, namespaces: Mapping[str, str]) -> None:
         """Recompute and write all limits, even unchanged ones, because a systemd reload resets them. Blocks."""
-        self._limits = divide(self.total(), namespaces, {path: self.cgroups.processes(path) for path in namespaces})
+        self._limits = compute_pid_limits(
+            self.total(), namespaces, {path: self.cgroups.processes(path) for path in namespaces}
+        )
         for path, limit in self._limits.items():
             self._write(path, limit)
 

@@ -31,7 +31,7 @@ def path_of(*parts: str) -> str:
     return "".join(f"/{'-'.join(names[: depth + 1])}{SUFFIX}" for depth in range(len(names)))
 
 
-def properties(limits: Limits, pids: int | None) -> list[str]:
+def unit_properties(limits: Limits, pids: int | None) -> list[str]:
     # Rounded up: the slice must not be below its containers, and systemd saves whole percents.
     percent = math.ceil(100 * limits.cpu_quota / (limits.cpu_period or QUOTA_PERIOD_US))
     return [
@@ -52,7 +52,7 @@ def start(unit: str, limits: Limits, pids: int | None) -> None:
                 file.parent.mkdir(exist_ok=True)
                 write_atomic(file, DROP_IN)
     _systemctl("start", unit)
-    _systemctl("set-property", "--runtime", unit, *properties(limits, pids))
+    _systemctl("set-property", "--runtime", unit, *unit_properties(limits, pids))
 
 
 def stop(unit: str) -> None:

@@ -37,16 +37,16 @@ class ImageError(Exception):
         self.reason, self.message, self.retry_at = reason, message, retry_at
 
 
-def default_tag(image: str) -> str:
+def with_default_tag(image: str) -> str:
     """`busybox` -> `busybox:latest`. Raises ValueError for an invalid reference."""
     if not is_reference(image):
-        raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format{_case_hint(image)}')
+        raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format{_lowercase_hint(image)}')
     if "@" in image or ":" in image.rsplit("/", 1)[-1]:
         return image
     return f"{image}:latest"
 
 
-def _case_hint(image: str) -> str:
+def _lowercase_hint(image: str) -> str:
     host, slash, rest = image.partition("/")
     has_host = host == "localhost" or "." in host or ":" in host or host != host.lower()
     repository = (rest if has_host else image) if slash else f"library/{image}"
@@ -56,7 +56,7 @@ def _case_hint(image: str) -> str:
 
 def default_policy(image: str) -> str:
     try:
-        return "Always" if default_tag(image).endswith(":latest") else "IfNotPresent"
+        return "Always" if with_default_tag(image).endswith(":latest") else "IfNotPresent"
     except ValueError:
         return "IfNotPresent"
 
@@ -103,7 +103,7 @@ class ImagePuller:
         """Pull the image if necessary, and return its reference and its details. Raises ImageError."""
         asked = container.get("image", "")
         try:
-            reference = default_tag(asked)
+            reference = with_default_tag(asked)
         except ValueError as error:
             message = f'Failed to apply default image tag "{asked}": {error}'
             record_event("Warning", "InspectFailed", message)

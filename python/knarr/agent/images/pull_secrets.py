@@ -34,14 +34,14 @@ def registry_of(image: str) -> str:
 def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[Login]:
     """The logins in dockerconfigjson and dockercfg Secrets whose keys match the image, the most specific first. Raises
     TooManyLogins."""
-    files = dict.fromkeys(filter(None, map(_file_of, secrets)))
+    files = dict.fromkeys(filter(None, map(_docker_config_of, secrets)))
     if sum(len(content) for _, content in files) > BYTES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {BYTES_MAX >> 20} MiB")
-    entries = [entry for name, content in files for entry in _entries(name, content)]
+    entries = [entry for name, content in files for entry in _parse_auth_entries(name, content)]
     if len(entries) > ENTRIES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {ENTRIES_MAX} logins")
     repository = _repository_of(image)
-    matching = [(key, login) for key, login in _logins(entries) if _matches(key, repository)]
+    matching = [(key, login) for key, login in _parse_logins(entries) if _key_matches_repository(key, repository)]
     if len(matching) > MATCHES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {MATCHES_MAX} logins for this image")
     # In reverse order, a path comes before its prefix, and a name before `*`.
@@ -53,49 +53,49 @@ def _repository_of(image: str) -> str:
     return full_name(image.partition("@")[0]).rpartition(":")[0]
 
 
-def _file_of(secret: Mapping[str, Any] | None) -> tuple[str, str] | None:
+def _docker_config_of(secret: Mapping[str, Any] | None) -> tuple[str, str] | None:
     """Return the key and the base64 content of a Secret's Docker config."""
     data = (secret or {}).get("data") or {}
     return next(((name, data[name] or "") for name in (".dockerconfigjson", ".dockercfg") if name in data), None)
 
 
-def _entries(name: str, content: str) -> list[tuple[str, Any]]:
+def _parse_auth_entries(name: str, content: str) -> list[tuple[str, Any]]:
     try:
-        document = json.loads(_decode(content))
+        document = json.loads(_decode_base64(content))
         return list((document["auths"] if name == ".dockerconfigjson" else document).items())
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return []
 
 
-def _logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Login]]:
+def _parse_logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Login]]:
     """(key, login) of each well-formed entry."""
     for server, entry in entries:
         try:
             username, password = entry.get("username") or "", entry.get("password") or ""
             if entry.get("auth"):
-                username, password = _decode(entry["auth"]).split(":", 1)
+                username, password = _decode_base64(entry["auth"]).split(":", 1)
         except (ValueError, TypeError, AttributeError):
             continue
         if isinstance(username, str) and isinstance(password, str):
-            yield _key_of(server), {"username": username, "password": password}
+            yield _normalize_server(server), {"username": username, "password": password}
 
 
-def _decode(text: str) -> str:
+def _decode_base64(text: str) -> str:
     """Base64, with or without padding."""
     return base64.b64decode(text + "==").decode(errors="replace")
 
 
-def _key_of(server: str) -> str:
+def _normalize_server(server: str) -> str:
     """Normalize a registry URL: `https://HOST/v2/team` becomes `HOST/team`."""
     host, _, path = re.sub(r"^https?://", "", server).partition("/")
     path = re.sub(r"^v[12](/|$)" if host == DOCKER_HUB_INDEX else r"^v[12]/", "", path)
     return f"{DOCKER_HUB if host == DOCKER_HUB_INDEX else host}/{path}"
 
 
-def _matches(key: str, repository: str) -> bool:
+def _key_matches_repository(key: str, repository: str) -> bool:
     """Whether the ports are equal, each host label matches its pattern, and the key's path is a prefix."""
-    patterns, key_port, prefix = _split(key)
-    labels, port, path = _split(repository)
+    patterns, key_port, prefix = _split_host_port_path(key)
+    labels, port, path = _split_host_port_path(repository)
     if key_port != port or len(patterns) != len(labels) or not f"{path}/".startswith(prefix):
         return False
     return all(map(_label_matches, labels, patterns))
@@ -106,7 +106,7 @@ def _label_matches(label: str, pattern: str) -> bool:
     return label == pattern or (len(pattern) <= LABEL_LENGTH_MAX and fnmatchcase(label, pattern))
 
 
-def _split(name: str) -> tuple[list[str], str, str]:
+def _split_host_port_path(name: str) -> tuple[list[str], str, str]:
     address, _, path = name.partition("/")
     host, _, port = address.partition(":")
     return host.split("."), port, path

@@ -64,7 +64,7 @@ def read(path: Path) -> dict[str, Registry]:
     hint = "docs/images.md describes it"
     doubts: list[FileError] = []  # only warnings, because released versions accept these mistakes
     try:
-        found = _registries(path.read_bytes(), lambda line, problem: doubts.append(FileError(line, problem)))
+        found = _parse_registries(path.read_bytes(), lambda line, problem: doubts.append(FileError(line, problem)))
     except OSError as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
     except FileError as error:
@@ -74,7 +74,7 @@ def read(path: Path) -> dict[str, Registry]:
     return found
 
 
-def _registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Registry]:
+def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Registry]:
     roots = syntax_trees(data)
     builder = Builder(on_duplicate=lambda key, line: warn(line, f"{key} occurs twice, and only the last one counts"))
     document = (builder.build(roots[0]) if roots else None) or Fields()

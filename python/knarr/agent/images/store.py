@@ -24,7 +24,7 @@ from ..errors import AgentError
 from ..runtime import RuntimeCallError
 from ..runtime.cri import CALL_SECONDS, CriRuntime
 from ..runtime.docker import convert
-from ..runtime.docker.engine import Engine, name_path
+from ..runtime.docker.engine import Engine, quote_image_name
 
 NAMESPACE = "k8s.io"
 CHUNK_BYTES = 1 << 20
@@ -73,7 +73,7 @@ class ContainerdStore:
         self._runtime = CriRuntime(endpoint)
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        async with _runtime_call("containerd", await _load_seconds(archive)):
+        async with _runtime_call("containerd", await _load_timeout_seconds(archive)):
             self._client.snapshotter = self._client.snapshotter or await self._cri_snapshotter()
             images = await self._client.load(archive, progress)
             await self._runtime.flush_images()
@@ -121,7 +121,7 @@ class DockerStore:
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Parse the archive and send Docker only the images found in it, because Docker itself does not check
         their architecture."""
-        async with _runtime_call("Docker", await _load_seconds(archive)):
+        async with _runtime_call("Docker", await _load_timeout_seconds(archive)):
             with await asyncio.to_thread(read, archive) as found:
                 await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(found, progress))
             await self._engine.flush_images()
@@ -139,7 +139,7 @@ class DockerStore:
     async def image_id(self, name: str) -> str:
         with _convert_errors("Docker"):
             try:
-                return str((await self._engine.call("GET", f"/images/{name_path(name)}/json"))["Id"])
+                return str((await self._engine.call("GET", f"/images/{quote_image_name(name)}/json"))["Id"])
             except RuntimeCallError as error:
                 if error.not_found:
                     raise AgentError(f"Docker has no image {name}", "`docker images` shows them") from None
@@ -148,7 +148,7 @@ class DockerStore:
     async def remove(self, name: str) -> None:
         with _convert_errors("Docker"):
             try:
-                await self._engine.call("DELETE", f"/images/{name_path(name)}")
+                await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
             except RuntimeCallError as error:
                 if not error.not_found:
                     raise
@@ -156,7 +156,7 @@ class DockerStore:
     async def export(self, name: str) -> AsyncIterator[bytes]:
         with _convert_errors("Docker"):
             async for piece in self._engine.stream(
-                "GET", f"/images/{name_path(name)}/get", stall_seconds=EXPORT_STALL_SECONDS
+                "GET", f"/images/{quote_image_name(name)}/get", stall_seconds=EXPORT_STALL_SECONDS
             ):
                 yield piece
 
@@ -170,13 +170,13 @@ def store_of(config: AgentConfig) -> ImageStore:
     return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint)
 
 
-def archive_seconds(size: int) -> float:
+def archive_timeout_seconds(size: int) -> float:
     """How long a runtime may take to unpack or to assemble an archive of `size` bytes. It reports no progress."""
     return ARCHIVE_SECONDS + size / ARCHIVE_BYTES_PER_SECOND_MIN
 
 
-async def _load_seconds(archive: Path) -> float:
-    return archive_seconds((await asyncio.to_thread(archive.stat)).st_size)
+async def _load_timeout_seconds(archive: Path) -> float:
+    return archive_timeout_seconds((await asyncio.to_thread(archive.stat)).st_size)
 
 
 async def _read_with_progress(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:

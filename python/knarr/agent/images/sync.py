@@ -32,7 +32,7 @@ from knarr.kits.tasks import Backoff
 from ..errors import AgentError
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
-from .store import CHUNK_BYTES, ImageStore, archive_seconds, store_of
+from .store import CHUNK_BYTES, ImageStore, archive_timeout_seconds, store_of
 from .sync_status import TransferReporter
 
 if TYPE_CHECKING:
@@ -211,30 +211,30 @@ class LoadedImages:
             for entry in wanted.values():
                 self._report_failure(entry, error.message)
             return False
-        removed_all = await self._remove(known.keys() - wanted.keys(), present, known)
+        removed_all = await self._remove_images(known.keys() - wanted.keys(), present, known)
         # Report the present images before the transfers, which protects them from garbage collection.
         here = {name: each.reference for name, each in wanted.items() if await self._is_current(each, present, known)}
         for name in here:
             known[name] = (wanted[name].digest, await self._store.image_id(name))
-        await self._record(known, here)
+        await self._report_and_save(known, here)
         for entry in wanted.values():
             if entry.name in here or not entry.is_for(self._node):
                 continue
             aliases = [each.name for each in wanted.values() if each.digest == entry.digest]
             try:
                 with self._transfers.attempt(entry.name):
-                    await self._obtain(entry, aliases, here)
+                    await self._fetch_or_tag(entry, aliases, here)
                 known[entry.name] = (entry.digest, await self._store.image_id(entry.name))
             except (AgentError, ApiError, OSError) as error:
                 self._report_failure(entry, error.message if isinstance(error, AgentError) else str(error))
                 continue
             here[entry.name] = entry.reference
-            await self._record(known, here)
+            await self._report_and_save(known, here)
         lacking = [name for name, entry in wanted.items() if name not in here and entry.is_for(self._node)]
         self._transfers.retain(lacking)
         return removed_all and not lacking
 
-    async def _remove(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
+    async def _remove_images(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
         """Remove the images. Returns False if any remains; Docker keeps images that a container uses."""
         for name in names:
             if short_id(name) in self._keys:  # its entry is damaged, not removed
@@ -248,7 +248,7 @@ class LoadedImages:
                 log.warning("could not remove an image", extra={"image": name, "error": error.message})
         return known.keys().isdisjoint(names)
 
-    async def _record(self, known: LocalImages, here: Mapping[str, str]) -> None:
+    async def _report_and_save(self, known: LocalImages, here: Mapping[str, str]) -> None:
         await self._report(dict(here))
         if known != LocalImages.read(self._known):  # Write only changes, so that a full disk does not stop transfers.
             await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
@@ -266,7 +266,7 @@ class LoadedImages:
         found = await self._store.image_id(entry.name)
         return found == entry.digest or known.get(entry.name) == (entry.digest, found)
 
-    async def _obtain(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
+    async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
         """Fetch the image, or tag a local copy. aliases: all listed names with its digest; a peer may send any."""
         source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
         if source != entry.name:
@@ -303,7 +303,7 @@ class LoadedImages:
         loop = asyncio.get_running_loop()
         bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
         with await asyncio.to_thread(open, path, "wb") as file:
-            async with asyncio.timeout(archive_seconds(entry.size)) as deadline:
+            async with asyncio.timeout(archive_timeout_seconds(entry.size)) as deadline:
                 async for piece in self._fetch(peer, entry.digest):
                     if file.tell() + len(piece) > bytes_max:
                         message = f"it sent over {bytes_max:,} bytes for an archive of {entry.size:,}"
@@ -342,7 +342,9 @@ async def sync_images(companion: Companion, reader: Client) -> None:
 
     async def peers() -> list[str]:
         nodes = (await reader.list(NODES))["items"]
-        return [url for node in nodes if node["metadata"]["name"] != config.node_name and (url := url_of(node))]
+        return [
+            url for node in nodes if node["metadata"]["name"] != config.node_name and (url := node_server_url(node))
+        ]
 
     async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
         connection = load_kubeconfig(config.kubeconfig)  # Reload it, because the certificate gets renewed.
@@ -368,7 +370,7 @@ async def sync_images(companion: Companion, reader: Client) -> None:
         await store.close()
 
 
-def url_of(node: Mapping[str, Any]) -> str:
+def node_server_url(node: Mapping[str, Any]) -> str:
     """The address of a node's server; "" for a node without images."""
     status = node.get("status") or {}
     port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port")

@@ -74,7 +74,7 @@ class TransferReporter:
         published: str | None = ""  # An earlier agent may have left an annotation.
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            if (text := self._text()) == published:
+            if (text := self._annotation_value()) == published:
                 continue
             try:
                 await self._client.patch(NODES, self._node, {"metadata": {"annotations": {ANNOTATION: text}}})
@@ -82,7 +82,7 @@ class TransferReporter:
             except ApiError as error:
                 log.info("could not report image transfers", extra={"error": error})
 
-    def _text(self) -> str | None:
+    def _annotation_value(self) -> str | None:
         transfers = {name: Transfer(error=error) for name, error in self._errors.items()}
         if self._attempt is not None:
             name, began = self._attempt

@@ -39,7 +39,7 @@ THREADS = 4
 
 
 @dataclass
-class _Log:
+class _TrackedLog:
     path: Path
     source: LogSource
     running: bool
@@ -48,9 +48,9 @@ class _Log:
 
 
 @dataclass
-class _Pod:
+class _TrackedPod:
     sources: PodSources = field(default_factory=PodSources)
-    logs: dict[tuple[str, str], _Log] = field(default_factory=dict)
+    logs: dict[tuple[str, str], _TrackedLog] = field(default_factory=dict)
     """Keyed by container name and file name."""
 
 
@@ -68,7 +68,7 @@ class LogCollector:
         self._queue = NamespaceThreads(THREADS, "log-store")
         # Draining has its own pool, so that reading a long log does not delay container starts.
         self._draining = NamespaceThreads(THREADS, "log-drain")
-        self._pods: dict[str, _Pod] = {}
+        self._pods: dict[str, _TrackedPod] = {}
         """Keyed by the name of the pod's log directory."""
         self._shippers: list[Shipper] = []
 
@@ -78,13 +78,13 @@ class LogCollector:
         if settings is None or not settings.collect or self.store is not None:
             return
         try:
-            store = await asyncio.to_thread(_open, self._config, settings.max_bytes, settings.max_age_seconds)
+            store = await asyncio.to_thread(_open_store, self._config, settings.max_bytes, settings.max_age_seconds)
         except OSError as error:
             self.problem = str(error)
             return
         self.store = store
         for component, path in self._config.own_logs.items():
-            self._submit_tracking(_Log(path, LogSource(component=component), True))
+            self._submit_tracking(_TrackedLog(path, LogSource(component=component), True))
         for pod in self._pods.values():
             for each in pod.logs.values():
                 self._submit_tracking(each)
@@ -94,7 +94,7 @@ class LogCollector:
         """Keep the store within the free space, and report its problems."""
         while True:
             await self.open()
-            if problem := await asyncio.to_thread(self._check):
+            if problem := await asyncio.to_thread(self._apply_disk_budget):
                 report_failure(f"logs are not stored: {problem}")
             else:
                 report_healthy()
@@ -114,7 +114,7 @@ class LogCollector:
             for shipper in self._shippers:
                 group.create_task(supervise(shipper.name, shipper.run, critical=False))
 
-    def _check(self) -> str:
+    def _apply_disk_budget(self) -> str:
         config, store = self._config, self.store
         if store is None or config.logs is None:
             return self.problem
@@ -133,8 +133,8 @@ class LogCollector:
     async def close(self) -> None:
         if self.store is not None:
             for namespace in {self._namespace(self._logs_dir / name) for name in self._pods}:
-                await self._wait(namespace, lambda: None)
-            await self._wait("", self.store.close)
+                await self._submit_and_wait(namespace, lambda: None)
+            await self._submit_and_wait("", self.store.close)
             self.store = None
         self._queue.shutdown(wait=False)
         self._draining.shutdown(wait=False)
@@ -169,10 +169,10 @@ class LogCollector:
     def _track(self, pod: Mapping[str, Any], name: str, attempt: int, running: bool) -> Future[None] | None:
         if not self.is_enabled or not self._config.real:
             return None
-        tracked, key = self._pods.setdefault(log_dir_name(pod), _Pod()), (name, f"{attempt}.log")
+        tracked, key = self._pods.setdefault(log_dir_name(pod), _TrackedPod()), (name, f"{attempt}.log")
         source = tracked.sources.get(pod, name, attempt)
         if (known := tracked.logs.get(key)) is None:
-            known = tracked.logs[key] = _Log(self._path(pod, name, attempt), source, running)
+            known = tracked.logs[key] = _TrackedLog(self._path(pod, name, attempt), source, running)
         elif (known.source.labels, known.running) == (source.labels, running):
             return None
         else:  # Keep this run's image: the spec may have changed since.
@@ -180,7 +180,7 @@ class LogCollector:
         self._submit_tracking(known)
         return known.tracking
 
-    def _submit_tracking(self, entry: _Log) -> None:
+    def _submit_tracking(self, entry: _TrackedLog) -> None:
         """Queue a call of `track`, unless one is already queued for this log."""
         store, last = self.store, entry.tracking
         if store is not None and (last is None or last.running() or last.done()):
@@ -206,7 +206,7 @@ class LogCollector:
         containers = list(containers) if self._config.real else []
         self.observe(pod, containers)
         paths = [self._path(pod, each.name, each.attempt) for each in containers]
-        await self._finish(paths)
+        await self._store_last_lines(paths)
         yield
         await self._remove(paths)
 
@@ -217,18 +217,18 @@ class LogCollector:
 
     async def finish_pod(self, uid: str) -> None:
         """Store the last lines of an orphaned pod, before its sandboxes are removed."""
-        await self._finish(list(self.pod_directories(uid).values()))
+        await self._store_last_lines(list(self.pod_directories(uid).values()))
 
     async def remove_pod(self, uid: str) -> None:
         if self._config.real:
             tracked = (self._logs_dir / name for name in self._pods if name.endswith(f"_{uid}"))
             paths = list({*self.pod_directories(uid).values(), *tracked})
-            await self._finish(paths)
+            await self._store_last_lines(paths)
             await self._remove(paths)
 
-    async def _finish(self, paths: list[Path]) -> None:
+    async def _store_last_lines(self, paths: list[Path]) -> None:
         if (store := self.store) is not None and paths:
-            await self._wait(self._namespace(paths[0]), lambda: None)
+            await self._submit_and_wait(self._namespace(paths[0]), lambda: None)
             for path in paths:
                 await self._drain(store.finish, path)
 
@@ -249,7 +249,7 @@ class LogCollector:
     def _submit(self, namespace: str, call: Callable[[], None]) -> Future[None]:
         return self._queue.submit_for(namespace, partial(_call_and_log_errors, call))
 
-    async def _wait(self, namespace: str, call: Callable[[], None]) -> None:
+    async def _submit_and_wait(self, namespace: str, call: Callable[[], None]) -> None:
         await asyncio.wrap_future(self._submit(namespace, call))
 
 
@@ -259,7 +259,7 @@ def collect_last_lines(config: AgentConfig) -> None:
         return
 
     def collect() -> None:
-        store = _open(config, sys.maxsize, sys.maxsize)  # the next agent applies the retention
+        store = _open_store(config, sys.maxsize, sys.maxsize)  # the next agent applies the retention
         try:
             store.finish(config.logs_dir.resolve())
         finally:
@@ -268,7 +268,7 @@ def collect_last_lines(config: AgentConfig) -> None:
     _call_and_log_errors(collect)
 
 
-def _open(config: AgentConfig, max_bytes: int, max_age_seconds: int) -> LogStore:
+def _open_store(config: AgentConfig, max_bytes: int, max_age_seconds: int) -> LogStore:
     from knarr._core import LogStore
 
     return LogStore(config.log_store_dir, config.node_name, max_bytes, max_age_seconds)

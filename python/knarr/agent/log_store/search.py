@@ -52,33 +52,33 @@ class LogSearches:
             raise TooManySearches(f"this node has too many log searches in {where}")
         self._cpu.record_request(query.namespace)
         store = self._collector.store
-        return self._without_store() if store is None else self._records(store, query)
+        return self._respond_without_store() if store is None else self._stream_records(store, query)
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
-    async def _without_store(self) -> AsyncIterator[bytes]:
+    async def _respond_without_store(self) -> AsyncIterator[bytes]:
         if self._collector.is_enabled:
-            yield self._notice("Unavailable", f"the log store is not open: {self._collector.problem}")
+            yield self._encode_notice("Unavailable", f"the log store is not open: {self._collector.problem}")
             return  # without the end record, the result is partial
         if self._collector.is_configured:
-            yield self._notice("Disabled", "this node does not collect logs")
+            yield self._encode_notice("Disabled", "this node does not collect logs")
         yield b'{"end":true}\n'
 
-    def _notice(self, reason: str, message: str) -> bytes:
+    def _encode_notice(self, reason: str, message: str) -> bytes:
         notice = {"node": self._node, "reason": reason, "message": message, "lines": 0}
         return json.dumps({"notice": notice}, separators=(",", ":")).encode() + b"\n"
 
-    def _steps(self, store: LogStore, query: LogQuery) -> Iterator[tuple[bytes, bool]]:
+    def _read_batches(self, store: LogStore, query: LogQuery) -> Iterator[tuple[bytes, bool]]:
         """Yield encoded records, and whether the search now waits for new lines. Each step blocks briefly."""
         # The problem is not quoted, because it can name a pod of another namespace.
         if store.stats()["problem"]:
             message = "new lines may be missing, because its log store fails; see knarr status"
-            yield self._notice("Failing", message), False
+            yield self._encode_notice("Failing", message), False
         yield from iter(store.search(query.compile()).read, None)
 
-    async def _records(self, store: LogStore, query: LogQuery) -> AsyncIterator[bytes]:
-        steps, has_turn, sent_at = self._steps(store, query), False, time.monotonic()
+    async def _stream_records(self, store: LogStore, query: LogQuery) -> AsyncIterator[bytes]:
+        steps, has_turn, sent_at = self._read_batches(store, query), False, time.monotonic()
         step = None
 
         def read_next() -> tuple[bytes, bool] | None:

@@ -56,7 +56,11 @@ def create_shippers(store: LogStore, settings: LogSettings, directory: Path) -> 
 
 def _receivers(settings: LogSettings) -> Iterator[tuple[LogEndpoint, str, Transport]]:
     if (store := settings.store) is not None:
-        yield store, "victorialogs", OtlpTransport(store, f"{store.url}/insert/opentelemetry/v1/logs", _store_query)
+        yield (
+            store,
+            "victorialogs",
+            OtlpTransport(store, f"{store.url}/insert/opentelemetry/v1/logs", _victorialogs_parameters),
+        )
     for each in settings.forward:
         if each.uses_http:
             yield each, "otlp", OtlpTransport(each, each.url if urlsplit(each.url).path else f"{each.url}/v1/logs")
@@ -64,7 +68,7 @@ def _receivers(settings: LogSettings) -> Iterator[tuple[LogEndpoint, str, Transp
             yield each, "forward", ForwardTransport(each)
 
 
-def _store_query() -> dict[str, str]:
+def _victorialogs_parameters() -> dict[str, str]:
     """Return the query parameters for VictoriaLogs. A search in follow mode finds new lines by `knarr.sent`."""
     return {"_stream_fields": _STREAM_FIELDS, "extra_fields": f"knarr.sent={time.time_ns() // 1000}"}
 
@@ -95,7 +99,7 @@ class Shipper:
         }
 
     async def run(self) -> None:
-        export, backoff = self._resume(), Backoff(*RETRY_SECONDS)
+        export, backoff = self._resume_export(), Backoff(*RETRY_SECONDS)
         unsaved, save_at = False, 0.0
         saving: asyncio.Future[None] | None = None
         try:
@@ -116,22 +120,22 @@ class Shipper:
                         pause += error.retry_after_seconds
                 if unsaved and time.monotonic() >= save_at:
                     try:
-                        saving = asyncio.ensure_future(asyncio.to_thread(self._save, export))
+                        saving = asyncio.ensure_future(asyncio.to_thread(self._save_position, export))
                         await asyncio.shield(saving)
                         unsaved, save_at = False, time.monotonic() + SAVE_SECONDS
                     except OSError as error:  # Keep shipping when the disk is full.
                         failure = failure or f"its position cannot be saved: {error.strerror}"
-                self._report(failure)
+                self._report_health(failure)
                 await asyncio.sleep(pause)
         finally:
             if saving is not None:  # Wait for the running save, so that it cannot overwrite a later position.
                 await asyncio.gather(saving, return_exceptions=True)
             if unsaved:
                 with suppress(OSError):
-                    self._save(export)
+                    self._save_position(export)
             await self._transport.close()
 
-    def _resume(self) -> LogExport:
+    def _resume_export(self) -> LogExport:
         arguments = self._store, self._encoding, self._endpoint.tag or DEFAULT_TAG
         try:
             return LogExport(*arguments, self._path.read_bytes())
@@ -141,7 +145,7 @@ class Shipper:
             log.warning("a position is damaged, so all stored lines are sent again: file=%s", self._path)
         return LogExport(*arguments, None)
 
-    def _save(self, export: LogExport) -> None:
+    def _save_position(self, export: LogExport) -> None:
         make_directory(self._path.parent, 0o700)
         write_atomic(self._path, export.saved_positions(), 0o600)
 
@@ -190,7 +194,7 @@ class Shipper:
         batch_id = base64.b64encode(secrets.token_bytes(16)).decode()  # as the Forward protocol asks
         return await self._transport.send(await asyncio.to_thread(export.encode, start, stop, batch_id), batch_id)
 
-    def _report(self, failure: str) -> None:
+    def _report_health(self, failure: str) -> None:
         """Report the receiver's health. Only changes are logged, because the agent's log is shipped too."""
         rejection, shown_until = self._rejection
         failure = failure or (rejection if time.monotonic() < shown_until else "")

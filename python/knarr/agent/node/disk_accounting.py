@@ -50,7 +50,7 @@ class DiskAccounting:
                 self._image_bytes.update({user: image.size // len(users) for user in users})
 
     async def pod_usage(self, worker: PodWorker, stats: Stats) -> Usage:
-        return await _scan_for(worker.namespace, partial(self._pod_usage, worker, stats))
+        return await _scan_as_tenant(worker.namespace, partial(self._pod_usage, worker, stats))
 
     def _pod_usage(self, worker: PodWorker, stats: Stats) -> Usage:
         facts, pod = self._facts(), worker.pod
@@ -70,16 +70,20 @@ class DiskAccounting:
     ) -> NamespaceUsage:
         """Return the bytes or inodes that each namespace uses on the file system of `disk`."""
         facts, device = self._facts(), os.stat(disk).st_dev
-        measure, has_images = partial(_measure, device, inodes), os.stat(image_dir).st_dev == device
+        measure, has_images = partial(_usage_on_device, device, inodes), os.stat(image_dir).st_dev == device
         usage = NamespaceUsage(used=Counter(self._image_bytes if has_images and not inodes else {}))
 
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
             paths = log_dir(facts, worker.pod), home / "volumes" / "kubernetes.io~empty-dir", home / "containers"
-            used = await _scan_for(worker.namespace, lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod)))))
+            used = await _scan_as_tenant(
+                worker.namespace, lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod))))
+            )
             if cgroups := self._cgroups:
                 group = cgroup(worker.pod, facts)
-                sizes = await _scan_for(worker.namespace, lambda: _deleted_file_sizes(cgroups.members(group), disk))
+                sizes = await _scan_as_tenant(
+                    worker.namespace, lambda: _deleted_file_sizes(cgroups.members(group), disk)
+                )
                 used += len(sizes) if inodes else sum(sizes)
             layers = [stats[key] for key in worker.containers if key in stats and has_images]
             used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
@@ -90,7 +94,7 @@ class DiskAccounting:
         async def add_volume(name: str) -> None:
             record = await in_disk_thread(partial(self._volumes.record, name))
             if record is not None and (namespace := record.claim.partition("/")[0]):
-                used = await _scan_for(namespace, lambda: measure(self._volumes.expected(name)))
+                used = await _scan_as_tenant(namespace, lambda: measure(self._volumes.expected(name)))
                 usage.used[namespace] += used
                 usage.persistent[namespace] += used
                 usage.requested[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
@@ -100,7 +104,7 @@ class DiskAccounting:
         return usage
 
 
-async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:
+async def _scan_as_tenant(namespace: str, scan: Callable[[], T]) -> T:
     """Run a scan in one of the namespace's threads. This sets TENANT, so call it from a separate task."""
     TENANT.set(namespace)
     return await in_disk_thread(scan, SCAN_THREADS)
@@ -121,7 +125,7 @@ def _deleted_file_sizes(pids: Iterable[int], disk: Path) -> list[int]:
     return list(sizes.values())
 
 
-def _measure(device: int, inodes: bool, path: Path) -> int:
+def _usage_on_device(device: int, inodes: bool, path: Path) -> int:
     """Return the bytes or inodes that a file or directory uses on this device."""
     with suppress(OSError):  # A volume on a missing or broken disk must not stop eviction.
         if (status := path.lstat()).st_dev != device:

@@ -30,7 +30,7 @@ from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
 from . import pressure
 from .disk_accounting import DiskAccounting
-from .machine import measure, unreserved
+from .machine import measure, unreserved_resources
 from .pressure import Observation, Usage
 from .status import NodeStatus
 
@@ -89,7 +89,7 @@ class Housekeeper:
 
     async def check(self) -> None:
         """One round: measure, update the conditions, and free resources that are short."""
-        seen = await self._measure()
+        seen = await self._measure_signals()
         now = time.monotonic()
         signals = pressure.signals_below_threshold(self._thresholds, seen)
         if self.pressures.observe(signals, now):
@@ -97,11 +97,11 @@ class Housekeeper:
         self._disk.record_users(self._workers())
         if now - self._collected >= COLLECT_SECONDS:
             self._collected = now
-            await self._collect_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
+            await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
         limited = [w for w in running if pressure.has_storage_limit(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
-        on_disk = [signal for signal in signals if pressure.condition(signal) == pressure.DISK_PRESSURE]
+        on_disk = [signal for signal in signals if pressure.condition_for_signal(signal) == pressure.DISK_PRESSURE]
         if urgent := [signal for signal in signals if signal not in on_disk]:
             await self._reclaim(urgent[0], seen, running, stats)
         has_evicted = await self._run_scans({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
@@ -122,16 +122,16 @@ class Housekeeper:
             worker.evict(*why)
         return why is not None and not pressure.is_critical(worker.pod)
 
-    async def _directories(self) -> dict[str, Path]:
+    async def _filesystem_paths(self) -> dict[str, Path]:
         images, data_dir = await self._runtime.image_filesystem(), self._config.data_dir
         return {"nodefs": data_dir, "imagefs": data_dir if images is None else Path(images.mountpoint)}
 
-    async def _measure(self) -> dict[str, Observation]:
+    async def _measure_signals(self) -> dict[str, Observation]:
         machine = measure(self._config.data_dir)
         memory = machine.memory_available
         pids = Observation(machine.pids_max - machine.pids, machine.pids_max)
         if self._cgroups is not None:  # The pods can reach the limits of their cgroup while the machine has room.
-            facts, limits = self._facts(), unreserved(machine, self._config)
+            facts, limits = self._facts(), unreserved_resources(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
             pool = limits["pid"]
             # Skip a small pool: it would always be below a fixed threshold that is meant for the whole machine.
@@ -140,7 +140,7 @@ class Housekeeper:
             if limits["memory"] < machine.memory:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
         seen = {pressure.MEMORY: Observation(memory, machine.memory), pressure.PIDS: pids}
-        for name, directory in (await self._directories()).items():
+        for name, directory in (await self._filesystem_paths()).items():
             seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
         # Some file systems allocate inodes on demand, and report a capacity of 0.
         return {name: one for name, one in seen.items() if one.capacity}
@@ -154,22 +154,22 @@ class Housekeeper:
     ) -> None:
         name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
-        if pressure.condition(signal) == pressure.DISK_PRESSURE:
+        if pressure.condition_for_signal(signal) == pressure.DISK_PRESSURE:
             await self._remove_dead_containers()
-            if await self._collect_images(math.inf) and not pressure.signals_below_threshold(
-                self._thresholds, await self._measure()
+            if await self._remove_unused_images(math.inf) and not pressure.signals_below_threshold(
+                self._thresholds, await self._measure_signals()
             ):
                 return
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
-            directories = await self._directories()
+            directories = await self._filesystem_paths()
             disk, images = directories[signal.partition(".")[0]], directories["imagefs"]
             namespaces = await self._disk.namespace_usage(disk, images, name == "inodes", self._workers(), stats)
         else:
-            usages = [self._usage(worker, stats) for worker in running]
+            usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             namespaces = pressure.NamespaceUsage()
             for usage in usages if signal == pressure.PIDS else ():
                 namespaces.used[usage.namespace] += usage.processes
-        if victims := pressure.select_victims(pressure.rank(signal, usages), namespaces, capacity):
+        if victims := pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity):
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return
@@ -178,13 +178,13 @@ class Housekeeper:
             text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
             self._recorder.node("Warning", "NoPodToEvict", text)
 
-    def _usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
+    def _memory_and_pid_usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
         """Measure a pod's memory and process ids."""
         memory = {c.name: stats[c.id].working_set for c in worker.containers.values() if c.id in stats}
         processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
         return Usage(worker.pod, memory, processes=processes)
 
-    async def _collect_images(self, wanted: float) -> bool:
+    async def _remove_unused_images(self, wanted: float) -> bool:
         """Remove unused images to free `wanted` bytes. Returns whether any was removed."""
         now = time.monotonic()
         images = await self._runtime.images()

@@ -48,7 +48,7 @@ def remove(config: AgentConfig) -> None:
             masquerade.remove(config.bridge)
         except NftError as error:
             log.warning("could not remove a table", extra={"table": config.bridge, "error": error})
-        remove_results(config.bridge)
+        remove_cni_results(config.bridge)
         for family in ("iptables", "ip6tables"):
             remove_rules(family, config.bridge)
     for folder in FOLDERS:
@@ -70,7 +70,7 @@ def remove_bridge(name: str) -> bool:
     return done.returncode == 0
 
 
-def remove_results(network: str, folder: Path = RESULTS) -> None:
+def remove_cni_results(network: str, folder: Path = RESULTS) -> None:
     """Remove libcni's records of pods in this network whose network namespaces are gone, because nobody deleted these
     pods."""
     for path in folder.glob(f"{network}-*"):

@@ -12,7 +12,7 @@ import signal
 import time
 
 from knarr.kits import tree
-from knarr.kits.system.process import running
+from knarr.kits.system.process import find_by_arguments
 from knarr.network.linux.links import ip, ip_json, links
 
 from ..config import AgentConfig
@@ -35,15 +35,15 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
     node: the id of the node. Its name is lost with the data, so the id cannot be computed from it.
     """
     own = Containerd(config)
-    for process in running(b"--config", os.fsencode(own.config_file)):
+    for process in find_by_arguments(b"--config", os.fsencode(own.config_file)):
         process.signal(signal.SIGKILL)
-    own.end_shims()
+    own.kill_shims()
     try:
         remove_orphaned_containers(node)
     except RuntimeCallError as error:
         log.warning("could not remove containers from Docker", extra={"error": error})
     Cgroups.detect().remove_node(node)
-    for name in pods_namespaces(config.bridge):
+    for name in namespaces_on_bridge(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
     end_at = time.monotonic() + UNPLUG_SECONDS_MAX
     while links("show", "master", config.bridge) and time.monotonic() < end_at:
@@ -56,7 +56,7 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
         log.warning("could not remove the agent's directory", extra={"error": error})
 
 
-def pods_namespaces(bridge: str) -> set[str]:
+def namespaces_on_bridge(bridge: str) -> set[str]:
     """The names of the network namespaces that are attached to the bridge. Links show only their numbers; this finds
     the names."""
     numbers = {link.get("link_netnsid") for link in links("show", "master", bridge)}

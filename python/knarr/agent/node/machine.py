@@ -94,7 +94,7 @@ def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
     }
 
 
-def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
+def extended_resources_patch(status: Mapping[str, Any]) -> dict[str, str | None]:
     """Return the patch that makes a Node's allocatable match the extended resources that an administrator has put
     into its capacity. None removes a resource."""
     total, offered = status.get("capacity") or {}, status.get("allocatable") or {}
@@ -102,7 +102,7 @@ def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
     return {name: total.get(name) for name in extended if total.get(name) != offered.get(name)}
 
 
-def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:
+def unreserved_resources(machine: Machine, config: AgentConfig) -> dict[str, int]:
     """Capacity less system_reserved, by resource: millicores, bytes and process ids. By default, a tenth of the
     process ids is reserved."""
     reserved = config.system_reserved
@@ -116,7 +116,7 @@ def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:
 
 def check_reserved(machine: Machine, config: AgentConfig) -> None:
     """Raises AgentError if a reservation leaves nothing for pods."""
-    for name, left in unreserved(machine, config).items():
+    for name, left in unreserved_resources(machine, config).items():
         if left <= 0 and name in config.system_reserved:
             raise AgentError(
                 f"system-reserved {name}={config.system_reserved[name]} leaves nothing for pods on this machine",
@@ -125,7 +125,7 @@ def check_reserved(machine: Machine, config: AgentConfig) -> None:
 
 
 def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
-    left = unreserved(machine, config)
+    left = unreserved_resources(machine, config)
     thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
     margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
     memory = left["memory"] - threshold_value(margin, machine.memory)

@@ -10,7 +10,7 @@ from functools import partial
 
 from knarr.kits.tasks import TaskSet
 
-from ..host.cgroups import Cgroups, parent_path
+from ..host.cgroups import Cgroups, pod_cgroup_path
 from ..log_store.collector import LogCollector
 from ..pods.podspec import AGENT_LABEL, POD_UID, NodeFacts
 from ..pods.table import PodTable
@@ -65,7 +65,7 @@ class OrphanRemover:
             await in_disk_thread(partial(teardown, facts.pods_dir / uid, facts.real))
             if self.cgroups is not None:
                 for qos in ("Guaranteed", "Burstable", "BestEffort"):
-                    path = parent_path(facts.instance, qos, uid, facts.cgroup_driver)
+                    path = pod_cgroup_path(facts.instance, qos, uid, facts.cgroup_driver)
                     await asyncio.to_thread(self.cgroups.remove, path, True)
         except OSError as error:
             log.warning("could not remove a pod's directory or cgroup", extra={"uid": uid, "error": error})

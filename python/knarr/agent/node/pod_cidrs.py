@@ -34,7 +34,7 @@ class PodCidrs:
         if self._config.own_network:
             with suppress(NftError, OSError):  # `run` retries and reports it.
                 self._configure(node, None)
-        if node.lacks_range():
+        if node.lacks_pod_cidr():
             name = self._config.node_name
             recorder.node("Normal", "CIDRNotAvailable", f"Node {name} status is now: CIDRNotAvailable")
 

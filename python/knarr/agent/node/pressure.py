@@ -58,7 +58,7 @@ def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Ob
     return sorted(found, key=lambda signal: signal != MEMORY)
 
 
-def condition(signal: str) -> str:
+def condition_for_signal(signal: str) -> str:
     return _CONDITIONS.get(signal, DISK_PRESSURE)
 
 
@@ -101,7 +101,7 @@ class Usage:
         return sum(self.disk.values()) + self.volumes
 
 
-def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
+def rank_for_eviction(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
     are not counted per pod: disk usage stands for them."""
 
@@ -202,7 +202,7 @@ class Pressures:
 
     def observe(self, signals: Iterable[str], now: float) -> bool:
         """Record the signals that are below their thresholds. Returns whether the conditions changed. now: seconds."""
-        self._seen |= dict.fromkeys(map(condition, signals), now)
+        self._seen |= dict.fromkeys(map(condition_for_signal, signals), now)
         self._seen = {name: at for name, at in self._seen.items() if now - at < TRANSITION_SECONDS}
         before, self.now = self.now, tuple(sorted(self._seen))
         return before != self.now

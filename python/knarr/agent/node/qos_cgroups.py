@@ -13,7 +13,7 @@ from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
 
-from ..host.cgroups import Cgroups, class_path, missing_controller_message, root_path
+from ..host.cgroups import Cgroups, missing_controller_message, qos_class_path, root_path
 from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
 
@@ -41,7 +41,7 @@ class QosGroups:
         self._unreserved, self._pods, self._pods_changed = unreserved, pods, pods_changed
         self._applied: dict[str, Settings] = {}
 
-    def _desired(self) -> dict[str, Settings]:
+    def _desired_settings(self) -> dict[str, Settings]:
         instance, driver, total = self._instance, self._driver, self._unreserved()
         burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self._pods() if qos_class(p) == "Burstable")
         memory = total["memory"] if self._cgroups.has("memory") else 0
@@ -49,20 +49,20 @@ class QosGroups:
         everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), pids
         return {
             root_path(instance, driver): everything,
-            class_path(instance, "Guaranteed", driver): everything,
-            class_path(instance, "Burstable", driver): (Limits(cpu_shares=shares(burstable)), None),
-            class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
+            qos_class_path(instance, "Guaranteed", driver): everything,
+            qos_class_path(instance, "Burstable", driver): (Limits(cpu_shares=shares(burstable)), None),
+            qos_class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
         }
 
     async def prepare(self) -> None:
         """Create the top group before any pod: its files show what the kernel supports."""
         path = root_path(self._instance, self._driver)
         with suppress(OSError):  # `run` retries and reports it.
-            await self._apply(path, self._desired()[path])
+            await self._apply(path, self._desired_settings()[path])
 
     async def sync(self) -> None:
         """Create the groups and write what has changed. Raises OSError."""
-        for path, settings in self._desired().items():
+        for path, settings in self._desired_settings().items():
             await self._apply(path, settings)
 
     async def _apply(self, path: str, settings: Settings) -> None:

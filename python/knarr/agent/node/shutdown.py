@@ -27,8 +27,10 @@ async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
     """Stop all pods. Critical pods stop last, because the others may need them."""
     for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
         stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
-        await _wait("pods to stop", stops, grace + MARGIN_SECONDS)
-    await _wait("the API server to accept statuses", {w.name: w.flush_status() for w in workers()}, REPORT_SECONDS)
+        await _wait_for_all("pods to stop", stops, grace + MARGIN_SECONDS)
+    await _wait_for_all(
+        "the API server to accept statuses", {w.name: w.flush_status() for w in workers()}, REPORT_SECONDS
+    )
 
 
 async def stop_containers(runtime: Runtime, instance: str) -> None:
@@ -43,10 +45,10 @@ async def stop_containers(runtime: Runtime, instance: str) -> None:
         for c in containers
         if c.state is ContainerState.RUNNING
     }
-    await _wait("containers to stop", stops, GRACE_SECONDS_MAX + MARGIN_SECONDS)
+    await _wait_for_all("containers to stop", stops, GRACE_SECONDS_MAX + MARGIN_SECONDS)
 
 
-async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
+async def _wait_for_all(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
     async def wait_for_one(name: str, wait: Awaitable[None]) -> None:
         try:
             async with asyncio.timeout(seconds):

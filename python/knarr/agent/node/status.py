@@ -30,7 +30,7 @@ from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import duplicate_node_error, foreign_address, is_renewed
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
-from .machine import allocatable, capacity, extended_changes, measure
+from .machine import allocatable, capacity, extended_resources_patch, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .used_ports import ANNOTATION
 
@@ -217,7 +217,7 @@ class NodeStatus:
             return ""
         if self.pod_ranges():
             return "container runtime network not ready: the pod network is not configured yet"
-        why = "no pod CIDR is left for this node" if self.lacks_range() else "the node has no pod CIDR yet"
+        why = "no pod CIDR is left for this node" if self.lacks_pod_cidr() else "the node has no pod CIDR yet"
         return f"container runtime network not ready: {why}"
 
     def allocatable(self) -> Mapping[str, str]:
@@ -229,7 +229,7 @@ class NodeStatus:
             self.node = node
             self._deleted = False
 
-    async def _adopt(self, write: Awaitable[dict[str, Any]]) -> None:
+    async def _store_write_result(self, write: Awaitable[dict[str, Any]]) -> None:
         """Store the Node that a write returns, unless a newer revision arrived in the meantime."""
         before = self.node
         response = await write
@@ -246,7 +246,7 @@ class NodeStatus:
         """The ranges of this node's pods: the configured one, or those of the Node."""
         return (self._config.pod_cidr,) if self._config.pod_cidr else pod_cidrs(self.node)
 
-    def lacks_range(self) -> bool:
+    def lacks_pod_cidr(self) -> bool:
         """Whether the cluster had no range of pod addresses left for this node."""
         return self._config.own_network and self.registered.is_set() and not self.pod_ranges()
 
@@ -257,7 +257,7 @@ class NodeStatus:
         except ApiError as error:
             log.warning("could not read the Node", extra={"error": error})
 
-    async def _status(self, heartbeat: bool) -> dict[str, Any]:
+    async def _build_status(self, heartbeat: bool) -> dict[str, Any]:
         config = self._config
         self.machine = measure(config.data_dir, self.machine)
         not_ready = self._network_problem()
@@ -269,7 +269,9 @@ class NodeStatus:
             try:
                 async with asyncio.timeout(RUNTIME_SECONDS):
                     info = await self.runtime.info()
-                    images = sorted(await self.runtime.images(), key=self._rank)[: max(IMAGES_MAX, len(self._loaded))]
+                    images = sorted(await self.runtime.images(), key=self._image_sort_key)[
+                        : max(IMAGES_MAX, len(self._loaded))
+                    ]
                 if not info.ready:
                     not_ready = f"container runtime is not ready: {info.message}"
                 elif not info.network_ready and not not_ready:
@@ -282,7 +284,7 @@ class NodeStatus:
         described = known if info.name == "unknown" and known else node_info(info)
         status: dict[str, Any] = {
             "capacity": capacity(self.machine, config.max_pods),
-            "allocatable": {**self.allocatable(), **extended_changes(self.node.get("status") or {})},
+            "allocatable": {**self.allocatable(), **extended_resources_patch(self.node.get("status") or {})},
             "addresses": [
                 {"type": "InternalIP", "address": config.node_ip},
                 {"type": "Hostname", "address": config.node_name},
@@ -290,7 +292,7 @@ class NodeStatus:
             "nodeInfo": described,
             "conditions": self._conditions(not_ready, heartbeat),
             "images": [
-                {"names": self._names(image), "sizeBytes": image.size}
+                {"names": self._image_names(image), "sizeBytes": image.size}
                 for image in images
                 if image.tags or image.digests
             ],
@@ -317,15 +319,17 @@ class NodeStatus:
         """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
         name, body = self._config.node_name, {"status": {"conditions": self._conditions("", heartbeat=False)}}
         try:
-            await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
+            await self._store_write_result(
+                self._client.patch(NODES, name, body, type="strategic", subresource="status")
+            )
         except ApiError as error:
             log.warning("could not update the node status", extra={"error": error})
 
-    def _rank(self, image: Image) -> tuple[bool, int]:
+    def _image_sort_key(self, image: Image) -> tuple[bool, int]:
         """Sort loaded images first, and then by descending size."""
         return self._loaded.keys().isdisjoint(image.tags), -image.size
 
-    def _names(self, image: Image) -> list[str]:
+    def _image_names(self, image: Image) -> list[str]:
         loaded = [self._loaded[tag] for tag in image.tags if tag in self._loaded]
         return list(dict.fromkeys([*image.digests, *loaded, *image.tags]))
 
@@ -366,7 +370,7 @@ class NodeStatus:
         try:
             self.node = await self._client.get(NODES, config.node_name)
         except NotFound:
-            status = await self._status(heartbeat=True)
+            status = await self._build_status(heartbeat=True)
             body: dict[str, Any] = {
                 "apiVersion": "v1",
                 "kind": "Node",
@@ -448,7 +452,7 @@ class NodeStatus:
         if self._reported:
             await self._stop_if_duplicate()
         due = heartbeat or time.monotonic() - self._reported > REPORT_PERIOD_SECONDS
-        status = await self._status(due)
+        status = await self._build_status(due)
         old = self.node.get("status") or {}
         patch = {k: v for k, v in status.items() if old.get(k) != v}
         if not due and _has_conditions(old.get("conditions") or [], status["conditions"]):
@@ -456,11 +460,13 @@ class NodeStatus:
         annotated = {ANNOTATION: self._used_ports()}
         more = {} if annotated.items() <= self._annotations.items() else {"metadata": {"annotations": annotated}}
         # The server normalizes quantities, so a difference in notation is not a change.
-        if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._same_amounts(old, patch):
+        if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._quantities_equal(old, patch):
             return
         if patch or more:
             name, body = self._config.node_name, {"status": patch, **more}
-            await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
+            await self._store_write_result(
+                self._client.patch(NODES, name, body, type="strategic", subresource="status")
+            )
         self._mark_reported(status)
 
     @property
@@ -469,7 +475,7 @@ class NodeStatus:
         return {ANNOTATION: "", **(self.node["metadata"].get("annotations") or {})}
 
     @staticmethod
-    def _same_amounts(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
+    def _quantities_equal(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
         return all(
             value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
             for part, values in patch.items()
@@ -483,7 +489,7 @@ class NodeStatus:
             self.request_update()
         while True:
             # Without a pod CIDR, write the Node in every round: each write retries the allocation.
-            lacks = self.lacks_range()
+            lacks = self.lacks_pod_cidr()
             soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS):

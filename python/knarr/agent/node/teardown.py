@@ -62,16 +62,16 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
         await runtime.close()
         if own is not None:
             await own.stop()
-            await asyncio.to_thread(own.end_shims)
+            await asyncio.to_thread(own.kill_shims)
 
 
 async def _remove_docker_pods(config: AgentConfig) -> None:
-    from ..daemons.docker import runtime_of, wait_for_engine
+    from ..daemons.docker import create_docker_runtime, wait_for_engine
 
     if not (config.data_dir / "agent").exists():
         return
     await wait_for_engine(config.docker_endpoint)
-    runtime = runtime_of(config)
+    runtime = create_docker_runtime(config)
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
         await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)

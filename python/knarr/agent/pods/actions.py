@@ -283,7 +283,7 @@ class PodActions:
         except (RuntimeCallError, OSError) as error:
             self._record_event("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
-            await self._adopt_reserved(attempt)
+            await self._adopt_untracked_sandbox(attempt)
             return
         self._sandbox_retry.reset()
         self.sandboxes[sandbox.id] = sandbox
@@ -301,7 +301,7 @@ class PodActions:
             raise RuntimeCallError(f'runtimeclass.node.k8s.io "{name}" not found')
         return str(found["handler"])
 
-    async def _adopt_reserved(self, attempt: int) -> None:
+    async def _adopt_untracked_sandbox(self, attempt: int) -> None:
         """If the call created a sandbox but its response was lost, the sandbox blocks the name. Find it, so that it is
         removed."""
         try:
@@ -376,7 +376,7 @@ class PodActions:
         try:
             if shared.secure_pod is not None:
                 await shared.secure_pod(self.uid)
-            await self._stop_unknown(name)
+            await self._stop_unknown_containers(name)
             await shared.logs.expect(self.pod, name, attempt)
             container = await self._starter.start(
                 self.pod,
@@ -410,9 +410,9 @@ class PodActions:
             self._tasks.spawn(shared.pleg.await_exit(self, container.id), f"ended/{name}")
         if hook:
             self._latch.set()
-            await self._post_start(spec, container, hook)
+            await self._run_post_start_hook(spec, container, hook)
 
-    async def _stop_unknown(self, name: str) -> None:
+    async def _stop_unknown_containers(self, name: str) -> None:
         """Stop runs of the container whose state is unknown, so that it never runs twice. Raises StartFailed."""
         for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
             self._record_event(
@@ -445,7 +445,9 @@ class PodActions:
         async with nullcontext() if "sleep" in hook else pool.hold():
             await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
 
-    async def _post_start(self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]) -> None:
+    async def _run_post_start_hook(
+        self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]
+    ) -> None:
         try:
             await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
@@ -496,7 +498,7 @@ class PodActions:
             self._record_event("Normal", "Killing", action.message, action.name)
             hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
             if spec is not None and hook and action.grace > 0:
-                await self._pre_stop(spec, action.id, hook, action.grace)
+                await self._run_pre_stop_hook(spec, action.id, hook, action.grace)
         if (turn := self._runs[action.id].turn) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(deadline - shared.clock()):
@@ -511,7 +513,7 @@ class PodActions:
             return
         await self._refresh_container(action.id)
 
-    async def _pre_stop(
+    async def _run_pre_stop_hook(
         self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
     ) -> None:
         try:

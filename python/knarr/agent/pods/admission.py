@@ -34,24 +34,24 @@ SAFE_SYSCTLS = (
 
 
 @dataclass(frozen=True)
-class Demands:
+class PodRequirements:
     """The resources that a pod uses on its node."""
 
     requests: tuple[int, ...]  # millicores and bytes, in the order of RESOURCES
     ports: frozenset[tuple[str, str, int]]
 
 
-def demands(pod: Mapping[str, Any]) -> Demands:
+def demands(pod: Mapping[str, Any]) -> PodRequirements:
     requests = pod_total(pod["spec"], "requests")
-    return Demands(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])))
+    return PodRequirements(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])))
 
 
 @dataclass(frozen=True)
 class Request:
     pod: Mapping[str, Any]
     node: Mapping[str, Any]
-    own: Demands
-    others: Sequence[Demands]  # the admitted pods that have not ended
+    own: PodRequirements
+    others: Sequence[PodRequirements]  # the admitted pods that have not ended
 
 
 Handler = Callable[[Request], Rejection | None]
@@ -107,7 +107,7 @@ FIT_HANDLERS: tuple[Handler, ...] = (check_os, check_resources, check_placement)
 def admit(
     pod: Mapping[str, Any],
     node: Mapping[str, Any],
-    others: Iterable[Demands],
+    others: Iterable[PodRequirements],
     handlers: Sequence[Handler] = (*FIT_HANDLERS, check_sysctls),
 ) -> Rejection | None:
     """Return the first rejection by a handler, or None if the pod may run."""

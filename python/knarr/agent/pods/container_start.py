@@ -117,9 +117,11 @@ class ContainerStarter:
             return spec
 
         try:
-            prepared = await self._mounts(pod, container, sandbox, attempt, facts)
+            prepared = await self._prepare_mounts(pod, container, sandbox, attempt, facts)
             async with self._creating, self._pools.creations.hold():
-                container_id = await self._submit(sandbox.id, await configure(prepared), sandbox_request, record_event)
+                container_id = await self._validate_and_create(
+                    sandbox.id, await configure(prepared), sandbox_request, record_event
+                )
         except (OSError, RuntimeCallError) as error:
             raise _report_config_error(error, record_event) from None
         record_event("Normal", "Created", f"Created container: {name}")
@@ -131,7 +133,7 @@ class ContainerStarter:
         record_event("Normal", "Started", f"Started container {name}")
         return await self._runtime.container(container_id)
 
-    async def _submit(
+    async def _validate_and_create(
         self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec, record_event: RecordEvent
     ) -> str:
         """Check the environment, create the container and return its id. Raises StartFailed."""
@@ -160,7 +162,7 @@ class ContainerStarter:
             await self._runtime.remove_container(stale.id)
             return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
 
-    async def _mounts(
+    async def _prepare_mounts(
         self, pod: Mapping[str, Any], container: Mapping[str, Any], sandbox: Sandbox, attempt: int, facts: NodeFacts
     ) -> tuple[Mount, ...]:
         if not facts.real:
@@ -225,10 +227,10 @@ def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Contai
         data = b""
     if data or container.exit_code == 0 or container.annotations.get(TERMINATION_POLICY) != "FallbackToLogsOnError":
         return data.decode(errors="replace")
-    return _tail(log_dir(facts, pod) / container.name / f"{container.attempt}.log")
+    return _read_log_tail(log_dir(facts, pod) / container.name / f"{container.attempt}.log")
 
 
-def _tail(path: Path) -> str:
+def _read_log_tail(path: Path) -> str:
     from ..server.logs import last_lines
 
     try:

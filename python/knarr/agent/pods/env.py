@@ -46,7 +46,7 @@ class Sources:
     host_ips: tuple[str, ...] = ()
 
 
-def references(text: str) -> Iterator[re.Match[str]]:
+def find_variable_references(text: str) -> Iterator[re.Match[str]]:
     """Find each $$ and $(NAME). Group 1 is the name."""
     # Look for $(NAME) only up to the last ")". Scanning from each unclosed $( would take quadratic time.
     closed = text.rfind(")") + 1
@@ -58,7 +58,7 @@ def expand(text: str, *environments: Mapping[str, str]) -> str:
     unchanged. Raises ConfigError if the result is too large."""
     parts: list[str] = []
     end = 0
-    for found in references(text):
+    for found in find_variable_references(text):
         name = found[1] if found.lastindex else None
         value = "$" if name is None else next((e[name] for e in environments if name in e), found[0])
         parts += (text[end : found.start()], value)
@@ -83,7 +83,7 @@ def _check_size(size: int) -> None:
         raise ConfigError(f"the environment or command is larger than {PROCESS_BYTES_MAX >> 20} MiB")
 
 
-def _check_count(variables: int, origin: str) -> None:
+def _check_variable_count(variables: int, origin: str) -> None:
     if variables > VARIABLES_MAX:
         raise ConfigError(f"the container gets more than {VARIABLES_MAX} variables from {origin}")
 
@@ -140,16 +140,16 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     return str(math.ceil(value / divisor))
 
 
-PLAIN_PORTS_MAX = 16
+UNCOMPRESSED_PORTS_MAX = 16
 """Longer lists of ports are kept compressed."""
 LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
 
 
-def linked_fields(service: Mapping[str, Any]) -> dict[str, Any]:
+def service_link_fields(service: Mapping[str, Any]) -> dict[str, Any]:
     """Strip a Service to the fields that its variables need, because a cluster may have thousands of Services."""
     metadata, spec = service["metadata"], service["spec"]
     ports = spec.get("ports") or []
-    if len(ports) > PLAIN_PORTS_MAX:
+    if len(ports) > UNCOMPRESSED_PORTS_MAX:
         ports = zlib.compress(json.dumps(ports).encode(), 1)
     return {
         "metadata": {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")},
@@ -184,7 +184,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
             made[f"{prefix}_PROTO"] = protocol.lower()
             made[f"{prefix}_PORT"] = str(port["port"])
             made[f"{prefix}_ADDR"] = address
-            _check_count(len(made), "Services; set enableServiceLinks to false")
+            _check_variable_count(len(made), "Services; set enableServiceLinks to false")
     return made
 
 
@@ -211,10 +211,10 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     own: dict[str, str] = {}
     size = count = 0
     for source in container.get("envFrom") or ():
-        found = _from_object(namespace, source, sources)
+        found = _resolve_env_from(namespace, source, sources)
         size += sum(len(name) + len(value) for name, value in found.items())
         _check_size(size)
-        _check_count(count := count + len(found), "envFrom")
+        _check_variable_count(count := count + len(found), "envFrom")
         own |= found
     result = dict(own)
     for variable in container.get("env") or ():
@@ -238,7 +238,7 @@ def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
     return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
 
 
-def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+def _resolve_env_from(namespace: str, source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
     prefix = source.get("prefix") or ""
     if ref := source.get("configMapRef"):
         found = sources.config_maps.get(ref.get("name", ""))

@@ -82,7 +82,7 @@ def enforce(
     mounts = [replace(m, selinux_relabel=m.selinux_relabel and support.runtime_selinux) for m in spec.mounts]
     recursive = []
     for index, mount in enumerate(container.get("volumeMounts") or ()):
-        if _is_recursive(pod, mount, support):
+        if _is_recursive_readonly(pod, mount, support):
             mounts[index] = replace(mounts[index], recursive_readonly=True)
             recursive.append(mount["mountPath"])
     annotations = {RECURSIVE_MOUNTS: json.dumps(recursive)} if recursive else {}
@@ -101,7 +101,7 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 
 
-def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: IsolationSupport) -> bool:
+def _is_recursive_readonly(pod: Mapping[str, Any], mount: Mapping[str, Any], support: IsolationSupport) -> bool:
     # Only the default handler's features are known.
     possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
     mode = mount.get("recursiveReadOnly")

@@ -100,9 +100,9 @@ class PodManager:
             log.exception("could not admit or update a pod", extra={"uid": uid})
             self._shared.recorder.pod(pod, "Warning", "FailedSync", f"error syncing pod: {describe_error(error)}")
             self._table.retrying[uid] = pod
-            self._supervise(f"pod/{'/'.join(key)}/admission", partial(self._retry, uid))
+            self._supervise(f"pod/{'/'.join(key)}/admission", partial(self._retry_dispatch, uid))
 
-    async def _retry(self, uid: str) -> None:
+    async def _retry_dispatch(self, uid: str) -> None:
         if uid in self._table.retrying:
             self._dispatch(self._table.retrying[uid])
             del self._table.retrying[uid]
@@ -127,7 +127,7 @@ class PodManager:
             workers[uid].update(pod)
         elif self._node.shutting_down:
             return
-        elif force or self._is_on_node(pod) or self._has_room(pod, entry.memory_bytes):
+        elif force or self._is_on_node(pod) or self._fits_memory_share(pod, entry.memory_bytes):
             self._start_worker(pod)
         else:
             self._park(pod, entry)
@@ -145,7 +145,7 @@ class PodManager:
             return True
         return any(sandbox.ready for sandbox in sandboxes) or (self._config.pods_dir / uid).exists()
 
-    def _has_room(self, pod: Object, size: int) -> bool:
+    def _fits_memory_share(self, pod: Object, size: int) -> bool:
         """Whether the pod fits its namespace's share. False for a parked pod, whose records `_resume` must read."""
         metadata = pod["metadata"]
         return metadata["uid"] not in self._table.parked and self._pools.pod_bytes.fits(metadata["namespace"], size)
@@ -235,7 +235,7 @@ class PodManager:
         return entry is not None and (entry.is_deleting or self._pools.pod_bytes.fits(namespace, entry.memory_bytes))
 
     async def _resume(self, namespace: str, uid: str) -> None:
-        pod, records = await self._read(namespace, self._table.parked[uid].name, uid)
+        pod, records = await self._read_pod_and_records(namespace, self._table.parked[uid].name, uid)
         entry = self._table.parked.get(uid)
         if pod is None or entry is None or entry.resource_version != pod["metadata"]["resourceVersion"]:
             return  # The watch has another revision, and a worker must get them in order.
@@ -248,10 +248,10 @@ class PodManager:
         """Return a worker that is not run, for serving the logs of a parked pod. Raises ApiError, RuntimeCallError."""
         if (uid := self._uids.get((namespace, name), "")) not in self._table.parked:
             return None
-        pod, records = await self._read(namespace, name, uid)
+        pod, records = await self._read_pod_and_records(namespace, name, uid)
         return None if pod is None else PodWorker(self._shared, pod, (), tuple(records.containers))
 
-    async def _read(self, namespace: str, name: str, uid: str) -> tuple[Object | None, PodRecords]:
+    async def _read_pod_and_records(self, namespace: str, name: str, uid: str) -> tuple[Object | None, PodRecords]:
         async with self._pools.pod_reads.hold(namespace):
             records = (await self._shared.pleg.snapshot(uid)).get(uid, PodRecords())
             try:

@@ -75,16 +75,16 @@ class Pleg:
         found: dict[str, PodRecords] = {}
         for sandbox in sandboxes:
             uid = sandbox.labels.get(POD_UID, sandbox.uid)
-            found.setdefault(uid, PodRecords()).sandboxes.append(await self._sandbox(sandbox))
+            found.setdefault(uid, PodRecords()).sandboxes.append(await self._inspect_sandbox(sandbox))
         for container in containers:
             uid = container.labels.get(POD_UID, "")
-            found.setdefault(uid, PodRecords()).containers.append(await self._container(container))
+            found.setdefault(uid, PodRecords()).containers.append(await self._inspect_container(container))
         return found
 
-    async def _sandbox(self, listed: Sandbox) -> Sandbox:
+    async def _inspect_sandbox(self, listed: Sandbox) -> Sandbox:
         return await self._runtime.sandbox(listed.id) if listed.ready else listed
 
-    async def _container(self, listed: Container) -> Container:
+    async def _inspect_container(self, listed: Container) -> Container:
         full = await self._runtime.container(listed.id)
         return replace(full, sandbox_id=listed.sandbox_id)
 
@@ -104,7 +104,7 @@ class Pleg:
                 async for container_id in self._runtime.events():
                     backoff.reset()
                     if container_id not in self._checking:
-                        self._checks.spawn(self._check(container_id), container_id)
+                        self._checks.spawn(self._handle_container_events(container_id), container_id)
                     self._checking[container_id] = True
                 return
             except RuntimeCallError as error:
@@ -114,7 +114,7 @@ class Pleg:
                 self._events, self._missed = False, True
             await asyncio.sleep(backoff.next())
 
-    async def _check(self, container_id: str) -> None:
+    async def _handle_container_events(self, container_id: str) -> None:
         """Handle a container's events in a separate task, which takes seconds if only a child was OOM-killed."""
         try:
             while self._checking[container_id]:
@@ -162,7 +162,7 @@ class Pleg:
                 return
             await asyncio.sleep(delay)
 
-    async def _pause(self) -> None:
+    async def _wait_for_next_list(self) -> None:
         """Sleep for one period, or less if events were missed."""
         for _ in range(int(LIST_SECONDS / LIST_SECONDS_WITHOUT_EVENTS)):
             await asyncio.sleep(LIST_SECONDS_WITHOUT_EVENTS)
@@ -172,7 +172,7 @@ class Pleg:
     async def run_lists(self) -> None:
         failures, began = 0, time.monotonic()
         while True:
-            await self._pause()
+            await self._wait_for_next_list()
             last, began = began, time.monotonic()
             metrics.RELIST_INTERVAL.observe(began - last)
             try:
@@ -204,7 +204,7 @@ class Pleg:
                 # The worker's state changed during the list. Compare it in the next list.
                 continue
             try:
-                await self._compare(worker, sandboxes.get(uid, {}), containers.get(uid, {}))
+                await self._sync_worker(worker, sandboxes.get(uid, {}), containers.get(uid, {}))
             except RuntimeCallError as error:
                 if not error.not_found:
                     raise
@@ -212,7 +212,7 @@ class Pleg:
         for uid in sandboxes.keys() - workers.keys() - before.keys():
             self._orphan(uid)
 
-    async def _compare(
+    async def _sync_worker(
         self, worker: Worker, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]
     ) -> None:
         states = {k: c.state for k, c in containers.items()}
@@ -226,13 +226,13 @@ class Pleg:
         for key, sandbox in sandboxes.items():
             known = worker.sandboxes.get(key)
             same = known is not None and known.ready == sandbox.ready
-            new_boxes[key] = known if same and known is not None else await self._sandbox(sandbox)
+            new_boxes[key] = known if same and known is not None else await self._inspect_sandbox(sandbox)
         new_containers = {}
         for key, container in containers.items():
             known_container = worker.containers.get(key)
             same = known_container is not None and known_container.state is container.state
             new_containers[key] = (
-                known_container if same and known_container is not None else await self._container(container)
+                known_container if same and known_container is not None else await self._inspect_container(container)
             )
         if held == (worker.sandboxes, worker.containers):
             worker.on_relist(new_boxes, new_containers)

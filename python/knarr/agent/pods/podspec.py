@@ -17,10 +17,10 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Literal
 
-from ..host.cgroups import parent_path
+from ..host.cgroups import pod_cgroup_path
 from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from . import env as environment
-from .env import ConfigError, Sources, expand, expand_all, references
+from .env import ConfigError, Sources, expand, expand_all, find_variable_references
 from .resources import container_limits, is_sidecar, overhead_limits, qos_class, sandbox_limits
 from .security import container_security, namespaces, sandbox_security, sysctls
 
@@ -116,12 +116,12 @@ def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
     """Return the hostname, and the fully qualified domain or ""."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
-        return _as_single_word(spec["hostnameOverride"]), ""
+        return _sanitize_word(spec["hostnameOverride"]), ""
     name = spec.get("hostname") or metadata["name"][:HOSTNAME_BYTES_MAX].rstrip("-.")
     domain = ""
     if spec.get("subdomain"):
         domain = f"{spec['subdomain']}.{metadata['namespace']}.svc.{cluster_domain}"
-    return _as_single_word(name), _as_single_word(domain)
+    return _sanitize_word(name), _sanitize_word(domain)
 
 
 def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
@@ -157,7 +157,7 @@ def _reachable_from_pods(server: str) -> bool:
     return not (address.is_loopback or address.is_unspecified or (address.version == 6 and address.is_link_local))
 
 
-def _as_single_word(text: str) -> str:
+def _sanitize_word(text: str) -> str:
     """Replace separators and comment characters with "_". Hosts files and resolv.conf cannot escape them."""
     return re.sub(r"[^!-~]|[#;]", "_", text)
 
@@ -218,7 +218,7 @@ def _truncate_searches(searches: Sequence[str]) -> tuple[str, ...]:
 
 
 def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(map(_as_single_word, values)))
+    return tuple(dict.fromkeys(map(_sanitize_word, values)))
 
 
 def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
@@ -235,10 +235,7 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
         text += "\n# Entries added by HostAliases.\n"
         for alias in aliases:
             text += (
-                _as_single_word(alias["ip"])
-                + "\t"
-                + "\t".join(map(_as_single_word, alias.get("hostnames") or ()))
-                + "\n"
+                _sanitize_word(alias["ip"]) + "\t" + "\t".join(map(_sanitize_word, alias.get("hostnames") or ())) + "\n"
             )
     return text
 
@@ -255,7 +252,9 @@ def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
 
 def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
     """The pod's cgroup. Its sandbox and all of its containers are inside."""
-    return parent_path(node.instance, qos_class(pod), pod["metadata"]["uid"], node.cgroup_driver) if node.real else ""
+    return (
+        pod_cgroup_path(node.instance, qos_class(pod), pod["metadata"]["uid"], node.cgroup_driver) if node.real else ""
+    )
 
 
 def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
@@ -370,7 +369,7 @@ def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[
         variables = container_variables()
         path = expand(expression, variables)
         # An empty variable must not select the whole volume.
-        names = {found[1] for found in references(expression) if found.lastindex}
+        names = {found[1] for found in find_variable_references(expression) if found.lastindex}
         if missing := sorted(name for name in names if not variables.get(name)):
             raise ConfigError(f"missing value for {', '.join(missing)}")
     if len(path) > PATH_BYTES_MAX:

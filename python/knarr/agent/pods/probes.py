@@ -44,7 +44,7 @@ class Streak:
     count: int = 0
 
 
-def advance(run: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
+def advance_streak(run: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
     """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
     run = Streak(success, run.count + 1 if run.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
@@ -120,7 +120,7 @@ class ContainerProbes:
         while True:
             outcome = await self._probe_with_retries(kind, spec)
             if outcome is not None:
-                run, certain = advance(run, outcome, spec)
+                run, certain = advance_streak(run, outcome, spec)
                 if certain is not None and self._apply_result(kind, certain):
                     return
             if kind == "readiness" and not outcome and not self.state.ready and retry < period:

@@ -70,7 +70,7 @@ def _selector(key: Key) -> str:
     return f"metadata.name={key[2]}"
 
 
-def _weight(key: Key) -> int:
+def _watch_weight(key: Key) -> int:
     """Return the weight of this object's watch in the API server's watch limit."""
     return 1 + len(_selector(key)) // 256
 
@@ -116,11 +116,11 @@ class ObjectCache:
         cannot fit all new watches, none starts. Each call retries the objects that did not fit."""
         user = self._users.setdefault(uid, _PodReferences())
         keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
-        fits = self._watches.fits(namespace, sum(_weight(key) for key in keys if key not in self._watched))
+        fits = self._watches.fits(namespace, sum(_watch_weight(key) for key in keys if key not in self._watched))
         for key in keys:
             if (fits or _is_root_ca(key)) and key not in self._watched:
-                self._watched[key] = _WatchedObject(*self._watch(key))
-                self._watches.set(key[1], key, _weight(key))
+                self._watched[key] = _WatchedObject(*self._start_watch(key))
+                self._watches.set(key[1], key, _watch_weight(key))
             if (watched := self._watched.get(key)) is not None:
                 watched.users.add(uid)
                 user.keys.add(key)
@@ -130,7 +130,7 @@ class ObjectCache:
             if watched.size > watched.held_bytes and watched.synced.is_set() and not self._limit_error(key):
                 watched.task.cancel()
                 watched.size = 0
-                watched.task, watched.synced = self._watch(key)
+                watched.task, watched.synced = self._start_watch(key)
 
     def forget(self, uid: str) -> None:
         for key in self._users.pop(uid, _PodReferences()).keys:
@@ -167,7 +167,7 @@ class ObjectCache:
             return watched.content
         raise ConfigError(f'cannot use {kind} "{name}": {why}')
 
-    def _watch(self, key: Key) -> tuple[asyncio.Task[Any], asyncio.Event]:
+    def _start_watch(self, key: Key) -> tuple[asyncio.Task[Any], asyncio.Event]:
         def handler(_name: tuple[str, str], item: Object | None) -> None:
             self._store(key, item)
             for uid in list(self._watched[key].users):
@@ -179,14 +179,14 @@ class ObjectCache:
 
     def _store(self, key: Key, item: Object | None) -> None:
         watched = self._watched[key]
-        self._hold(key, None)
+        self._set_content(key, None)
         if item is not None:  # Drop managedFields and annotations, which are larger than the data.
             item = item | {"metadata": {"namespace": key[1], "name": key[2]}}
         watched.size = 0 if item is None else _memory_bytes(item)
         if not self._limit_error(key):
-            self._hold(key, item)
+            self._set_content(key, item)
 
-    def _hold(self, key: Key, content: Object | None) -> None:
+    def _set_content(self, key: Key, content: Object | None) -> None:
         watched = self._watched[key]
         before, watched.content = watched.held_bytes, content
         self._bytes.set(key[1], key, watched.held_bytes)
@@ -254,13 +254,13 @@ class TokenCache:
     def forget(self, uid: str) -> None:
         self._held = {key: token for key, token in self._held.items() if key[0] != uid}
 
-    def expire_unless(self, key_id: str) -> set[str]:
+    def expire_unless_signed_by(self, key_id: str) -> set[str]:
         """Make the tokens that another key has signed due for renewal. Returns the uids of their pods."""
         stale = {key: held for key, held in self._held.items() if key_id_of_token(held.token.value) != key_id}
         self._held |= {key: _CachedToken(Token(held.token.value, 0.0), held.expires) for key, held in stale.items()}
         return {key[0] for key in stale}
 
-    def has_other_key(self, uid: str, audience: str, seconds: int, key_id: str) -> bool:
+    def is_signed_by_other_key(self, uid: str, audience: str, seconds: int, key_id: str) -> bool:
         """Whether the cached token was signed by another key."""
         held = self._held.get((uid, audience, seconds))
         return held is not None and key_id_of_token(held.token.value) != key_id

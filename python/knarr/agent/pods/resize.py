@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from knarr.kits.text.quantity import amount, milli, whole
 
 from ..runtime import Limits
-from .admission import FIT_HANDLERS, Demands, admit, demands
+from .admission import FIT_HANDLERS, PodRequirements, admit, demands
 from .resources import is_sidecar
 
 Resources = Mapping[str, Any]
@@ -41,14 +41,14 @@ def resizable_containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
     yield from pod["spec"]["containers"]
 
 
-def amounts(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
+def request_and_limit(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
     """Return the request and the limit of one resource, each 0 if it is not set."""
     resources = resources or {}
     return amount(resources.get("requests"), name), amount(resources.get("limits"), name)
 
 
 def same_resources(one: Resources | None, other: Resources | None) -> bool:
-    return one == other or all(amounts(one, name) == amounts(other, name) for name in NAMES)
+    return one == other or all(request_and_limit(one, name) == request_and_limit(other, name) for name in NAMES)
 
 
 def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
@@ -70,7 +70,7 @@ def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
     return found
 
 
-def as_allocated(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[str, Any]:
+def with_allocated_resources(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[str, Any]:
     """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
     if all(
         same_resources(c.get("resources"), given.get(c["name"], c.get("resources"))) for c in resizable_containers(pod)
@@ -88,7 +88,9 @@ def as_allocated(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[st
     return {**pod, "spec": spec}
 
 
-def check_resize(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[Demands]) -> ResizeCondition | None:
+def check_resize(
+    pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[PodRequirements]
+) -> ResizeCondition | None:
     """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
     own = demands(pod)
     allocatable = (node.get("status") or {}).get("allocatable") or {}
@@ -108,12 +110,15 @@ def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bo
     """Whether the resizePolicy requires a restart for this change."""
     policy = {p["resourceName"]: p.get("restartPolicy") for p in container.get("resizePolicy") or ()}
     wanted = container.get("resources")
-    return any(policy.get(n) == "RestartContainer" and amounts(wanted, n) != amounts(applied, n) for n in NAMES)
+    return any(
+        policy.get(n) == "RestartContainer" and request_and_limit(wanted, n) != request_and_limit(applied, n)
+        for n in NAMES
+    )
 
 
 def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
     """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
-    (_, new), (_, old) = amounts(container.get("resources"), "memory"), amounts(applied, "memory")
+    (_, new), (_, old) = request_and_limit(container.get("resources"), "memory"), request_and_limit(applied, "memory")
     return whole(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
 

@@ -43,11 +43,11 @@ class Resizer:
     def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
         """Store a new revision of the pod, and return it with the allocated resources."""
         self.wanted = pod
-        return resize.as_allocated(pod, self.allocated)
+        return resize.with_allocated_resources(pod, self.allocated)
 
     def allocate(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
         """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
-        if resize.as_allocated(self.wanted, self.allocated) is self.wanted:
+        if resize.with_allocated_resources(self.wanted, self.allocated) is self.wanted:
             self.pending = None
             return pod
         if self.pending is not None and now < self.due:
@@ -98,7 +98,9 @@ class Resizer:
         try:
             await self._check_memory(outdated)
             if shared.pid_shares is not None:
-                room = resize.max_limits(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
+                room = resize.max_limits(
+                    pod_limits(resize.with_allocated_resources(dict(pod), before)), pod_limits(pod)
+                )
                 await shared.pid_shares.configure_pod(cgroup(pod, facts), room)
             for spec, container in outdated:
                 if resize.needs_restart(spec, self.applied[container.id]):

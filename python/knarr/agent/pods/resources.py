@@ -102,14 +102,14 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
     limits = pod_total(spec, "limits")
     # An overhead does not lift a BestEffort pod above the others of its class.
     request = 0 if qos_class(pod) == "BestEffort" else pod_total(spec, "requests")["cpu"]
-    return _limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
+    return _cgroup_limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
 
 
 def sandbox_limits(pod: Mapping[str, Any]) -> Limits:
     """Sum the containers' resources, without the overhead. Runtimes such as Kata size their VM by this sum."""
     spec = {key: value for key, value in pod["spec"].items() if key != "overhead"}
     limits = pod_total(spec, "limits")
-    return _limits(pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
+    return _cgroup_limits(pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
 
 
 def overhead_limits(pod: Mapping[str, Any]) -> Limits:
@@ -117,10 +117,10 @@ def overhead_limits(pod: Mapping[str, Any]) -> Limits:
     if not (overhead := pod["spec"].get("overhead")):
         return Limits()
     cpu = milli(amount(overhead, "cpu"))
-    return _limits(cpu, cpu, whole(amount(overhead, "memory")))
+    return _cgroup_limits(cpu, cpu, whole(amount(overhead, "memory")))
 
 
-def _limits(request_millicores: int, limit_millicores: int, memory: int) -> Limits:
+def _cgroup_limits(request_millicores: int, limit_millicores: int, memory: int) -> Limits:
     return Limits(shares(request_millicores), quota(limit_millicores), QUOTA_PERIOD_US, min(memory, LIMIT_MAX))
 
 

@@ -72,12 +72,12 @@ def _apparmor_field(spec: Mapping[str, Any]) -> str:
     return f"Localhost:{profile.get('localhostProfile', '')}" if kind == "Localhost" else kind
 
 
-def _selinux(options: Mapping[str, str] | None) -> SELinuxLabel | None:
+def _selinux_label(options: Mapping[str, str] | None) -> SELinuxLabel | None:
     parts = [(options or {}).get(part, "") for part in ("user", "role", "type", "level")]
     return SELinuxLabel(*parts) if any(parts) else None
 
 
-def _groups(pod: Mapping[str, Any]) -> tuple[int, ...]:
+def _supplemental_groups(pod: Mapping[str, Any]) -> tuple[int, ...]:
     context = pod["spec"].get("securityContext") or {}
     groups = list(context.get("supplementalGroups") or ())
     if (group := context.get("fsGroup")) is not None:
@@ -97,10 +97,10 @@ def sandbox_security(pod: Mapping[str, Any]) -> Security:
         user=user,
         # The CRI does not accept a group without a user.
         group=group if user is not None else None,
-        supplemental_groups=_groups(pod),
+        supplemental_groups=_supplemental_groups(pod),
         privileged=any((c.get("securityContext") or {}).get("privileged") for c in every),
         seccomp="RuntimeDefault",
-        selinux=_selinux(context.get("seLinuxOptions")),
+        selinux=_selinux_label(context.get("seLinuxOptions")),
     )
 
 
@@ -126,7 +126,7 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
         user=user,
         group=pick("runAsGroup"),
         username=username,
-        supplemental_groups=_groups(pod),
+        supplemental_groups=_supplemental_groups(pod),
         supplemental_groups_strict=shared.get("supplementalGroupsPolicy") == "Strict",
         privileged=privileged,
         readonly_rootfs=bool(own.get("readOnlyRootFilesystem")),
@@ -135,7 +135,7 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
         drop_capabilities=tuple(capabilities.get("drop") or ()),
         seccomp="Unconfined" if privileged else seccomp(pick("seccompProfile")),
         apparmor=apparmor(pod, container),
-        selinux=_selinux(pick("seLinuxOptions")),
+        selinux=_selinux_label(pick("seLinuxOptions")),
         masked_paths=() if unmasked else MASKED_PATHS,
         readonly_paths=() if unmasked else READONLY_PATHS,
     )

@@ -71,16 +71,16 @@ def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
     entry: Mapping[str, Any] = next((each for each in entries if each["name"] == name), {})
     last = (entry.get("lastState") or {}).get("terminated") or {}
     # The status that reported the loss of a running container has already counted its restart.
-    uncounted = _has_begun(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
+    uncounted = _is_running_or_terminated(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
     return int(entry.get("restartCount", 0)) + uncounted
 
 
-def _has_begun(status: Mapping[str, Any]) -> bool:
+def _is_running_or_terminated(status: Mapping[str, Any]) -> bool:
     state = status.get("state") or {}
     return "running" in state or "terminated" in state
 
 
-def _state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[str, Any]:
+def _container_state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[str, Any]:
     if container.state is ContainerState.RUNNING:
         return {"running": {"startedAt": timestamp(container.started_at)}}
     if container.state is ContainerState.EXITED:
@@ -139,7 +139,7 @@ def container_status(
         status["imageID"] = newest.image_ref
         status["containerID"] = f"{host.runtime}://{newest.id}"
         status["restartCount"] = restart_count(newest)
-        status["state"] = _state(pod, newest, host.runtime)
+        status["state"] = _container_state(pod, newest, host.runtime)
         before = ((old or {}).get("state") or {}).get("terminated") or {}
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
@@ -147,7 +147,7 @@ def container_status(
             if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
         if len(found) > 1:
-            status["lastState"] = _state(pod, found[1], host.runtime)
+            status["lastState"] = _container_state(pod, found[1], host.runtime)
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
             status["lastState"] = old.get("lastState") or {}
         if newest.user is not None:
@@ -246,7 +246,7 @@ def phase(
             waiting += 1
     if failed_init and policy == "Never":
         return "Failed"
-    if pending_init or (pending_sidecars and not any(map(_has_begun, main))):
+    if pending_init or (pending_sidecars and not any(map(_is_running_or_terminated, main))):
         return "Failed" if terminal and failed_init else "Pending"
     if waiting:
         return "Pending"
@@ -294,7 +294,7 @@ def conditions(
     ]
     if which == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
-    elif not_done and not any(map(_has_begun, main)):
+    elif not_done and not any(map(_is_running_or_terminated, main)):
         text = f"containers with incomplete status: {_format_names(not_done)}"
         made.append(_condition("Initialized", False, "ContainersNotInitialized", text))
     else:
@@ -338,7 +338,7 @@ OWNED_CONDITIONS = (
 )
 
 
-def is_own(condition: Mapping[str, Any]) -> bool:
+def is_node_owned(condition: Mapping[str, Any]) -> bool:
     """Whether the node owns this condition."""
     return condition["type"] in OWNED_CONDITIONS or condition.get("reason") == TERMINATED_BY_NODE
 
@@ -365,12 +365,14 @@ def merge_conditions(
     return merged + [dict(c) for c in old if c["type"] not in ours]
 
 
-def _terminate_waiting(pod: Mapping[str, Any], init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]) -> None:
+def _mark_waiting_as_terminated(
+    pod: Mapping[str, Any], init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]
+) -> None:
     """In a pod that has ended, mark the containers that were due to run as terminated. Source:
     pkg/kubelet/status/status_manager.go, TerminatePod."""
 
     def has_run(status: Mapping[str, Any]) -> bool:
-        return _has_begun(status) or "terminated" in status["lastState"]
+        return _is_running_or_terminated(status) or "terminated" in status["lastState"]
 
     if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code does not show if it started.
         before = (pod.get("status") or {}).get("conditions") or ()
@@ -454,7 +456,7 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
         status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED_CONDITIONS]
         return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
     if which in FINAL_PHASES and not observed.any_running():
-        _terminate_waiting(pod, init, main)
+        _mark_waiting_as_terminated(pod, init, main)
     if init:
         status["initContainerStatuses"] = init
     # Sorted by name, as in kubelet; init containers are in the order of the spec.

@@ -14,7 +14,7 @@ from knarr.client.protocol import Client, Preconditions
 from knarr.client.resources import PODS
 from knarr.kits.tasks import Backoff, Latch
 
-from .status import OWNED_CONDITIONS, is_own
+from .status import OWNED_CONDITIONS, is_node_owned
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, An
         if name in _MERGE_KEYS:
             if name == "conditions":
                 # Conditions of others (readiness gates) are not ours to write.
-                before, after = ([c for c in part or () if is_own(c)] for part in (before, after))
+                before, after = ([c for c in part or () if is_node_owned(c)] for part in (before, after))
             entries = _keyed_list_patch(_MERGE_KEYS[name], before or (), after or ())
             if entries:
                 patch[name] = entries
@@ -130,9 +130,9 @@ class Reporter:
         if not self._idle.is_set():
             self._compare_after_write = True
         elif revision(pod) > self._revision:
-            self._compare(pod)
+            self._revert_foreign_changes(pod)
 
-    def _compare(self, pod: Mapping[str, Any]) -> None:
+    def _revert_foreign_changes(self, pod: Mapping[str, Any]) -> None:
         there = pod.get("status") or {}
         if there.get("phase") in ("Succeeded", "Failed") or owned_fields(there) == owned_fields(self._sent):
             # A pod that has ended does not start again, whoever ended it.
@@ -203,7 +203,7 @@ class Reporter:
                 self._revision = max(self._revision, revision(answer))
                 if self._compare_after_write and answer:
                     self._compare_after_write = False
-                    self._compare(answer)
+                    self._revert_foreign_changes(answer)
             if self._pod_is_gone or not self._due:
                 self._idle.set()
                 self._flushing = False

@@ -135,23 +135,25 @@ def grace_seconds(pod: Mapping[str, Any]) -> int:
 def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decision:
     """Decide the pod's next actions. `now` is the Unix time."""
     if is_deleting(pod) or observed.gone or observed.rejection is not None:
-        return _end(pod, observed)
+        return _plan_termination(pod, observed)
     status = pod.get("status") or {}
     if status.get("phase") in ("Succeeded", "Failed"):
         # The deadline does not apply to a pod that has already ended.
-        return _end(pod, observed)
+        return _plan_termination(pod, observed)
     if observed.shutdown_grace is not None:
-        return Decision(_stop(pod, observed))
+        return Decision(_plan_stop(pod, observed))
     wake = math.inf
     deadline = pod["spec"].get("activeDeadlineSeconds")
     if deadline is not None and (began := seconds_or_zero(status.get("startTime"))):
         if now >= began + deadline:
             return Decision((Reject(DEADLINE),))
         wake = began + deadline
-    return _run(pod, observed, now, wake)
+    return _plan_running_pod(pod, observed, now, wake)
 
 
-def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
+def _plan_kills(
+    pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace: int
+) -> tuple[KillContainer, ...]:
     """Plan kills with one shared grace period. A sidecar's kill waits for main containers and later sidecars."""
     if not alive:
         return ()
@@ -162,19 +164,19 @@ def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace:
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
-def _stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action, ...]:
+def _plan_stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action, ...]:
     """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
     grace = 1 if observed.gone and not is_deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
         grace = min(grace, observed.shutdown_grace)
-    kills = _kill(pod, observed.all_running(), max(grace, 1))  # even a forced deletion starts the hooks
+    kills = _plan_kills(pod, observed.all_running(), max(grace, 1))  # even a forced deletion starts the hooks
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
-def _end(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
-    if stops := _stop(pod, observed):
+def _plan_termination(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
+    if stops := _plan_stop(pod, observed):
         return Decision(stops)
     if not observed.cleaned:
         return Decision((Cleanup(),))
@@ -183,7 +185,7 @@ def _end(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
     return Decision()
 
 
-def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
+def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
@@ -191,7 +193,7 @@ def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: floa
     strays = [
         (n, c) for n, c in observed.all_running() if newest is None or not usable or not _is_in_sandbox(newest, c)
     ]
-    if kills := _kill(pod, strays, grace_seconds(pod)):
+    if kills := _plan_kills(pod, strays, grace_seconds(pod)):
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
     if not usable:
@@ -200,11 +202,13 @@ def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: floa
     if stale:
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
     if not usable:
-        return _new_sandbox(pod, observed, now, wake)
-    plan = _Plan(_prune(observed), {}, wake)
+        return _plan_new_sandbox(pod, observed, now, wake)
+    plan = _Plan(_plan_pruning(observed), {}, wake)
     initialized = _plan_init_containers(pod, observed, now, plan)
-    if not initialized and _init_failed_for_good(pod, observed):
-        return Decision((*_prune(observed), *_end(pod, observed).actions), plan.waiting, plan.wake_at)
+    if not initialized and _init_failed_permanently(pod, observed):
+        return Decision(
+            (*_plan_pruning(observed), *_plan_termination(pod, observed).actions), plan.waiting, plan.wake_at
+        )
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
         if observed.newest(container["name"]) is None and not observed.beyond_limit:
@@ -232,21 +236,21 @@ def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: floa
             held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
         # All containers are done, so sidecars and the sandbox are not needed any more.
-        return Decision((*_prune(observed), *_end(pod, observed).actions), {}, plan.wake_at)
+        return Decision((*_plan_pruning(observed), *_plan_termination(pod, observed).actions), {}, plan.wake_at)
     return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
 
 
-def _new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
+def _plan_new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
     policy = spec.get("restartPolicy", "Always")
     if observed.containers and attempt:
         done = [c for c in spec["containers"] if not should_restart(pod, c, observed.newest(c["name"]))]
         began = any(observed.newest(c["name"]) is not None for c in spec["containers"])
-        if policy == "Never" and len(done) < len(spec["containers"]) and not _init_failed_for_good(pod, observed):
+        if policy == "Never" and len(done) < len(spec["containers"]) and not _init_failed_permanently(pod, observed):
             return Decision((Reject(SANDBOX_LOST),))
         if policy == "Never" or (began and len(done) == len(spec["containers"])):
-            return Decision(_end(pod, observed).actions, wake_at=wake)
+            return Decision(_plan_termination(pod, observed).actions, wake_at=wake)
     if observed.volumes_failed:
         return Decision(wake_at=wake)
     if now < observed.sandbox_retry_at:
@@ -305,7 +309,7 @@ def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
     return bool(pod["spec"].get("restartPolicy", "Always") != "Never")
 
 
-def _init_failed_for_good(pod: Mapping[str, Any], observed: ObservedState) -> bool:
+def _init_failed_permanently(pod: Mapping[str, Any], observed: ObservedState) -> bool:
     for container in pod["spec"].get("initContainers") or ():
         current = observed.newest(container["name"])
         if is_sidecar(container) or current is None or current.state is not ContainerState.EXITED:
@@ -369,7 +373,7 @@ def _plan_start(
     return True
 
 
-def _prune(observed: ObservedState) -> list[Action]:
+def _plan_pruning(observed: ObservedState) -> list[Action]:
     """Plan the removal of all but the newest two runs of each container, and of old sandboxes without containers."""
     actions: list[Action] = []
     used: set[str] = set()

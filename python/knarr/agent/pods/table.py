@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from knarr.client.protocol import Object
 
-from .admission import Demands
+from .admission import PodRequirements
 from .podspec import NodeFacts, cgroup
 from .worker import PodWorker
 
@@ -42,7 +42,7 @@ class PodTable:
     def running_pods(self) -> list[Object]:
         return [worker.pod for worker in self.workers.values() if worker.is_running()]
 
-    def demands_except(self, uid: str) -> list[Demands]:
+    def demands_except(self, uid: str) -> list[PodRequirements]:
         return [worker.demands for worker in self.workers.values() if worker.uid != uid and not worker.ended]
 
     def host_ports(self) -> Iterator[tuple[str, str, int]]:

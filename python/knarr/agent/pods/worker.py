@@ -226,7 +226,7 @@ class PodWorker(PodActions):
             self.begin(action)
         if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._running_actions):
             self._stopped.set()
-        return min(wake, decision.wake_at, self._sync_usage(now))
+        return min(wake, decision.wake_at, self._schedule_empty_dir_check(now))
 
     def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
         super()._action_failed(key, error)
@@ -261,8 +261,8 @@ class PodWorker(PodActions):
             backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
             rejection=self._rejection,
             sandbox_retry_at=self._sandbox_retry_at,
-            volumes_ready=self._volume_errors == {} and not self._is_blocked(),
-            volumes_failed=bool(self._volume_errors or self._is_blocked()),
+            volumes_ready=self._volume_errors == {} and not self._is_blocked_by_limit(),
+            volumes_failed=bool(self._volume_errors or self._is_blocked_by_limit()),
             beyond_limit=bool(self._beyond_limit),
             cleaned=self._cleaned,
             gone=self._gone,
@@ -286,7 +286,7 @@ class PodWorker(PodActions):
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
-        if self._is_blocked():
+        if self._is_blocked_by_limit():
             # Omit the container statuses, which might not fit into the object.
             phase = "Failed" if self._is_ending() else "Pending"
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
@@ -302,7 +302,7 @@ class PodWorker(PodActions):
     def has_started(self) -> bool:
         return bool(self.sandboxes or self._status.get("startTime"))
 
-    def _is_blocked(self) -> bool:
+    def _is_blocked_by_limit(self) -> bool:
         """Whether a limit blocks the whole pod. In a started pod, limits block only new ephemeral containers."""
         return bool(self._beyond_limit) and not self.has_started()
 
@@ -318,7 +318,7 @@ class PodWorker(PodActions):
             return math.inf
         before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
-            what = "container" if self._is_blocked() else "ephemeral container"
+            what = "container" if self._is_blocked_by_limit() else "ephemeral container"
             self._record_event("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
@@ -346,7 +346,7 @@ class PodWorker(PodActions):
 
     def _sync_volumes(self, now: float) -> float:
         """Set up or refresh the volumes if that is due. Returns when to check again."""
-        if self._is_ending() or self._is_blocked():
+        if self._is_ending() or self._is_blocked_by_limit():
             return math.inf
         if ("volumes", "") in self._running_actions:
             return math.inf  # The running setup wakes the worker when it ends.
@@ -387,15 +387,15 @@ class PodWorker(PodActions):
             self._volume_retry.reset()
         self._volume_errors = errors
 
-    def _sync_usage(self, now: float) -> float:
+    def _schedule_empty_dir_check(self, now: float) -> float:
         if self._rejection is not None or self._gone or not self._volumes.limited():
             return math.inf
         if now >= self._usage_due:
             self._usage_due = now + USAGE_PERIOD_SECONDS
-            self._spawn_once("usage", "", self._check_usage)
+            self._spawn_once("usage", "", self._enforce_empty_dir_limits)
         return self._usage_due
 
-    async def _check_usage(self) -> None:
+    async def _enforce_empty_dir_limits(self) -> None:
         over = await in_disk_thread(self._volumes.over_limit, SCAN_THREADS)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '

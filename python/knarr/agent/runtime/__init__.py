@@ -15,7 +15,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
-from knarr._released import earlier_order
+from knarr._released import accepts_legacy_order
 
 __all__ = [
     "CgroupDriver",
@@ -192,7 +192,7 @@ class SandboxSpec:
     _: KW_ONLY
 
 
-@earlier_order(
+@accepts_legacy_order(
     3, "image_name", "command", "args", "working_dir", "env", "mounts", "devices", "labels", "annotations", "log_path",
     "stdin", "stdin_once", "tty", "limits", "security", "namespaces",
     when=lambda value: value not in ("main", "init", "sidecar"),

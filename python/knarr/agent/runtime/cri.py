@@ -39,7 +39,7 @@ from . import (
 from ._cri import cri_pb2 as pb
 from .cri_exec import ExecClient
 from .disk import flush_images
-from .grpc import translate
+from .grpc import to_runtime_error
 
 log = logging.getLogger(__name__)
 
@@ -70,9 +70,9 @@ class CriRuntime:
         self._channel = unix_channel(endpoint)
         self._exec = ExecClient(endpoint)
         services = pb.DESCRIPTOR.services_by_name
-        self._runtime = Service(self._channel, services["RuntimeService"], translate)
-        self._images = Service(self._channel, services["ImageService"], translate)
-        self._events = Service(self._channel, events_pb2.DESCRIPTOR.services_by_name["Events"], translate)
+        self._runtime = Service(self._channel, services["RuntimeService"], to_runtime_error)
+        self._images = Service(self._channel, services["ImageService"], to_runtime_error)
+        self._events = Service(self._channel, events_pb2.DESCRIPTOR.services_by_name["Events"], to_runtime_error)
         self._driver: CgroupDriver | None = None
 
     async def _call(self, method: str, request: Any, timeout_seconds: float | None = CALL_SECONDS) -> Any:
@@ -154,10 +154,10 @@ class CriRuntime:
     async def sandbox(self, sandbox_id: str) -> Sandbox:
         s = (await self._call("PodSandboxStatus", pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id))).status
         ips = tuple(ip for ip in (s.network.ip, *(a.ip for a in s.network.additional_ips)) if ip)
-        return _sandbox(s, ips)
+        return _sandbox_from_cri(s, ips)
 
     async def sandboxes(self, labels: Mapping[str, str] | None = None) -> Sequence[Sandbox]:
-        return [_sandbox(s, ()) async for s in self._list("ListPodSandbox", "items", labels)]
+        return [_sandbox_from_cri(s, ()) async for s in self._list("ListPodSandbox", "items", labels)]
 
     # Containers
 
@@ -171,7 +171,7 @@ class CriRuntime:
         await self._call("StartContainer", pb.StartContainerRequest(container_id=container_id))
 
     async def update_container(self, container_id: str, limits: Limits) -> None:
-        request = pb.UpdateContainerResourcesRequest(container_id=container_id, linux=_resources(limits))
+        request = pb.UpdateContainerResourcesRequest(container_id=container_id, linux=_linux_resources(limits))
         await self._call("UpdateContainerResources", request)
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None:
@@ -270,11 +270,11 @@ class CriRuntime:
     async def image(self, reference: str) -> Image | None:
         request = pb.ImageStatusRequest(image=pb.ImageSpec(image=reference))
         answer = await self._images.call("ImageStatus", request, CALL_SECONDS)
-        return _image(answer.image) if answer.HasField("image") and answer.image.id else None
+        return _image_from_cri(answer.image) if answer.HasField("image") and answer.image.id else None
 
     async def images(self) -> Sequence[Image]:
         answer = await self._images.call("ListImages", pb.ListImagesRequest(), CALL_SECONDS)
-        return [_image(i) for i in answer.images]
+        return [_image_from_cri(i) for i in answer.images]
 
     async def pull_image(self, reference: str, auth: Mapping[str, str] | None, sandbox: SandboxSpec) -> str:
         request = pb.PullImageRequest(
@@ -350,7 +350,7 @@ def _configured_driver(config: Mapping[str, Any]) -> CgroupDriver:
     return "systemd" if options.get("systemdcgroup") or config.get("systemdCgroup") else "cgroupfs"
 
 
-def _sandbox(s: Any, ips: tuple[str, ...]) -> Sandbox:
+def _sandbox_from_cri(s: Any, ips: tuple[str, ...]) -> Sandbox:
     return Sandbox(
         id=s.id,
         name=s.metadata.name,
@@ -365,7 +365,7 @@ def _sandbox(s: Any, ips: tuple[str, ...]) -> Sandbox:
     )
 
 
-def _image(i: Any) -> Image:
+def _image_from_cri(i: Any) -> Image:
     return Image(
         id=i.id,
         tags=tuple(i.repo_tags),
@@ -377,7 +377,7 @@ def _image(i: Any) -> Image:
     )
 
 
-def _namespaces(n: Namespaces) -> Any:
+def _namespace_option(n: Namespaces) -> Any:
     node, pod, own = pb.NODE, pb.POD, pb.CONTAINER
     return pb.NamespaceOption(
         network=node if n.host_network else pod,
@@ -387,11 +387,11 @@ def _namespaces(n: Namespaces) -> Any:
     )
 
 
-def _selinux(security: Security) -> Any:
+def _selinux_option(security: Security) -> Any:
     return pb.SELinuxOption(**asdict(security.selinux)) if security.selinux else None
 
 
-def _profile(profile: str) -> Any:
+def _security_profile(profile: str) -> Any:
     kind, _, reference = profile.partition(":")
     return pb.SecurityProfile(profile_type=kind, localhost_ref=reference)
 
@@ -404,7 +404,7 @@ def _groups_policy(security: Security) -> Any:
     return pb.Strict if security.supplemental_groups_strict else pb.Merge
 
 
-def _resources(limits: Limits) -> Any:
+def _linux_resources(limits: Limits) -> Any:
     return pb.LinuxContainerResources(
         cpu_period=limits.cpu_period,
         cpu_quota=limits.cpu_quota,
@@ -437,18 +437,18 @@ def sandbox_config(spec: SandboxSpec) -> Any:
         linux=pb.LinuxPodSandboxConfig(
             cgroup_parent=spec.cgroup_parent,
             security_context=pb.LinuxSandboxSecurityContext(
-                namespace_options=_namespaces(spec.namespaces),
+                namespace_options=_namespace_option(spec.namespaces),
                 run_as_user=_int64(security.user),
                 run_as_group=_int64(security.group),
                 supplemental_groups=security.supplemental_groups,
                 supplemental_groups_policy=_groups_policy(security),
                 privileged=security.privileged,
-                seccomp=_profile(security.seccomp),
-                selinux_options=_selinux(security),
+                seccomp=_security_profile(security.seccomp),
+                selinux_options=_selinux_option(security),
             ),
             sysctls=dict(spec.sysctls),
-            overhead=_resources(spec.overhead),
-            resources=_resources(spec.limits),
+            overhead=_linux_resources(spec.overhead),
+            resources=_linux_resources(spec.limits),
         ),
     )
 
@@ -485,13 +485,13 @@ def container_config(spec: ContainerSpec) -> Any:
         stdin_once=spec.stdin_once,
         tty=spec.tty,
         linux=pb.LinuxContainerConfig(
-            resources=_resources(spec.limits),
+            resources=_linux_resources(spec.limits),
             security_context=pb.LinuxContainerSecurityContext(
                 capabilities=pb.Capability(
                     add_capabilities=security.add_capabilities, drop_capabilities=security.drop_capabilities
                 ),
                 privileged=security.privileged,
-                namespace_options=_namespaces(spec.namespaces),
+                namespace_options=_namespace_option(spec.namespaces),
                 run_as_user=_int64(security.user),
                 run_as_group=_int64(security.group),
                 run_as_username=security.username,
@@ -501,9 +501,9 @@ def container_config(spec: ContainerSpec) -> Any:
                 no_new_privs=security.no_new_privs,
                 masked_paths=security.masked_paths,
                 readonly_paths=security.readonly_paths,
-                seccomp=_profile(security.seccomp),
-                apparmor=_profile(security.apparmor) if security.apparmor else None,
-                selinux_options=_selinux(security),
+                seccomp=_security_profile(security.seccomp),
+                apparmor=_security_profile(security.apparmor) if security.apparmor else None,
+                selinux_options=_selinux_option(security),
             ),
         ),
     )

@@ -17,7 +17,7 @@ from knarr.kits.shares import FairSlots
 
 from . import ExecResult, RuntimeCallError
 from ._cri import cri_pb2 as pb
-from .grpc import translate
+from .grpc import to_runtime_error
 
 READ_SECONDS = 5.0
 """After this long the next read begins, in case a runtime sends its headers before the command has ended."""
@@ -39,7 +39,7 @@ class ExecClient:
                 await asyncio.wait((reading,), timeout=READ_SECONDS)
             return await reading
         except grpc.aio.AioRpcError as error:
-            raise translate(error) from None
+            raise to_runtime_error(error) from None
         finally:
             call.cancel()
             if reading is not None:

@@ -10,7 +10,7 @@ from knarr.kits.grpc import code_name
 from . import RuntimeCallError
 
 
-def translate(error: grpc.aio.AioRpcError) -> RuntimeCallError:
+def to_runtime_error(error: grpc.aio.AioRpcError) -> RuntimeCallError:
     """Convert a gRPC error, keeping both forms that Kubernetes prints: `rpc error: code = C desc = D`, and D."""
     code = error.code()
     return RuntimeCallError(

@@ -214,13 +214,13 @@ class HollowRuntime:
     async def stats(self) -> Sequence[ContainerStats]:
         now = time.time_ns()
         running = (c for c in self._containers.values() if c.state is ContainerState.RUNNING)
-        return [self._usage(container, now) for container in running]
+        return [self._simulate_stats(container, now) for container in running]
 
-    def _usage(self, container: Container, now: int) -> ContainerStats:
+    def _simulate_stats(self, container: Container, now: int) -> ContainerStats:
         sandbox = self._sandboxes[container.sandbox_id]
         told = self._annotations(sandbox.uid)
         told = sandbox.annotations if told is None else told
-        cpu, memory = _amount(told, CPU, CPU_USED), int(_amount(told, MEMORY, MEMORY_USED))
+        cpu, memory = _annotated_quantity(told, CPU, CPU_USED), int(_annotated_quantity(told, MEMORY, MEMORY_USED))
         before, used = self._used.get(container.id, (container.started_at, 0))
         used += int((now - before) * cpu)
         self._used[container.id] = (now, used)
@@ -250,7 +250,7 @@ def _planned_exit(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int
         raise RuntimeCallError(f"annotations {EXIT_CODE} and {EXIT_AFTER}: {error}") from None
 
 
-def _amount(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fraction:
+def _annotated_quantity(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fraction:
     """Return the quantity in an annotation, or the default if it is missing or invalid."""
     try:
         return max(quantity(annotations[name]), Fraction(0)) if name in annotations else usual

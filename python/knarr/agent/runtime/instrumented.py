@@ -67,7 +67,7 @@ class _InstrumentedRuntime:
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._runtime, name)
         if name in OPERATIONS:
-            found = partial(_call, OPERATIONS[name], found)
+            found = partial(_call_with_metrics, OPERATIONS[name], found)
         return partial(_call_in_slot, self._slots[name], found) if name in self._slots else found
 
 
@@ -78,7 +78,9 @@ async def _call_in_slot(
         return await method(*arguments, **keywords)
 
 
-async def _call(operation: str, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any) -> Any:
+async def _call_with_metrics(
+    operation: str, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any
+) -> Any:
     metrics.RUNTIME_CALLS.increment(operation)
     metrics.RUNTIME_ERRORS.start(operation)
     try:

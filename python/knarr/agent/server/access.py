@@ -49,19 +49,19 @@ class Denial:
     message: str
 
 
-def segments(path: str) -> list[str]:
+def path_segments(path: str) -> list[str]:
     """Split a decoded path. Authorization and routing must both use this function."""
     return [part for part in path.split("/") if part]
 
 
 def is_trusted(groups: Sequence[str], path: str) -> bool:
     """Whether these groups of a client certificate are enough for the path."""
-    return "system:masters" in groups or ("system:nodes" in groups and segments(path)[:1] == ["images"])
+    return "system:masters" in groups or ("system:nodes" in groups and path_segments(path)[:1] == ["images"])
 
 
 def subresources(path: str) -> list[str]:
     """The subresources of `nodes` that a path belongs to. Access to one of them is enough."""
-    first = next(iter(segments(path)), "")
+    first = next(iter(path_segments(path)), "")
     return [
         *([_FINE_GRAINED_SUBRESOURCES[first]] if first in _FINE_GRAINED_SUBRESOURCES else ()),
         _DEDICATED_SUBRESOURCES.get(first, "proxy"),
@@ -106,12 +106,12 @@ class Access:
 
     async def _authenticate(self, token: str) -> UserInfo | None:
         key = hashlib.sha256(token.encode()).digest()
-        if (kept := self._is_cached(key)) is not None:
+        if (kept := self._cached_answer(key)) is not None:
             assert isinstance(kept, UserInfo)
             return kept
         body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
         try:
-            status = await self._review(TOKEN_REVIEWS, body)
+            status = await self._create_review(TOKEN_REVIEWS, body)
         except ApiError:
             return None
         if not status.get("authenticated"):
@@ -125,7 +125,7 @@ class Access:
 
     async def _authorize(self, asker: UserInfo, verb: str, subresource: str) -> bool:
         key = (asker, verb, subresource)
-        if (kept := self._is_cached(key)) is not None:
+        if (kept := self._cached_answer(key)) is not None:
             return bool(kept)
         attributes = {
             "verb": verb,
@@ -142,16 +142,16 @@ class Access:
             "resourceAttributes": attributes,
         }
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
-        status = await self._review(SUBJECT_ACCESS_REVIEWS, body)
+        status = await self._create_review(SUBJECT_ACCESS_REVIEWS, body)
         allowed = bool(status.get("allowed"))
         self._cache_answer(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
         return allowed
 
-    async def _review(self, resource: Resource, body: dict[str, Any]) -> Mapping[str, Any]:
+    async def _create_review(self, resource: Resource, body: dict[str, Any]) -> Mapping[str, Any]:
         async with self._reviews:
             return (await self._client.create(resource, body)).get("status") or {}
 
-    def _is_cached(self, key: Any) -> Any:
+    def _cached_answer(self, key: Any) -> Any:
         until, answer = self._kept.get(key, (0.0, None))
         return answer if self._clock() < until else None
 

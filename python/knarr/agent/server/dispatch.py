@@ -39,9 +39,9 @@ class Bridge:
         self._streams = StreamShares()
 
     def call(self, call: Any) -> None:
-        self._loop.call_soon_threadsafe(self._begin, call)
+        self._loop.call_soon_threadsafe(self._spawn_handler, call)
 
-    def _begin(self, call: Any) -> None:
+    def _spawn_handler(self, call: Any) -> None:
         if not call.closed:
             self._tasks.spawn(self._serve(call), call.request.path)
 
@@ -126,7 +126,7 @@ class NodeApi:
             hint = f"if another kubelet or agent uses this address, choose a port other than {config.port}"
             raise AgentError(f"the node server cannot start: {error}", hint) from None
         self._server = server
-        renew = partial(self._renew, config.tls_cert, server.reload_certificate)
+        renew = partial(self._watch_certificate, config.tls_cert, server.reload_certificate)
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
 
     def reload(self) -> None:
@@ -141,7 +141,7 @@ class NodeApi:
         if self._server is not None:
             self._server.revoke(host, valid_from)
 
-    async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
+    async def _watch_certificate(self, certificate: Path, reload: Callable[[], None]) -> None:
         """Reload the certificate whenever its file changes."""
         shown = _mtime_ns(certificate)
         while True:

@@ -41,7 +41,7 @@ from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
-from .access import segments
+from .access import path_segments
 from .logs import LogOptions, Readers, read
 from .metrics import NodeUsage, PodUsage
 
@@ -122,30 +122,30 @@ class Handlers:
 
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
-        parts = segments(path)
+        parts = path_segments(path)
         # Authorization went by the method, so reject others: the verb `delete` must not read pods or run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
-            return _text(405, "405: Method Not Allowed")
+            return _text_response(405, "405: Method Not Allowed")
         try:
             return await self._route(method, parts, query)
         except LookupError as error:
-            return _text(404, str(error.args[0] if error.args else error))
+            return _text_response(404, str(error.args[0] if error.args else error))
         except ValueError as error:
-            return _text(400, str(error))
+            return _text_response(400, str(error))
         except ApiError as error:
-            return _text(500, str(error))
+            return _text_response(500, str(error))
         except TooManySearches as error:
-            return _text(429, str(error))
+            return _text_response(429, str(error))
         except RuntimeCallError as error:
-            return _text(404 if error.not_found else 500, str(error))
+            return _text_response(404 if error.not_found else 500, str(error))
 
     async def _route(self, method: str, parts: list[str], query: Query) -> Response | StreamResponse | Upgrade:
         match parts:
             case ["healthz"] | ["healthz", "ping"]:
                 self._health_checks += 1
-                return _text(200, "ok")
+                return _text_response(200, "ok")
             case ["configz"]:
-                return _json(self.configz)
+                return _json_response(self.configz)
             case ["pods"]:
                 items = [{k: v for k, v in p.pod.items() if k not in ("kind", "apiVersion")} for p in self._pods()]
                 return _pod_list(items)
@@ -153,25 +153,25 @@ class Handlers:
                 return _pod_list(await self._running_pods())
             case ["metrics"]:
                 volumes = metrics.volumes(await self._volume_usage())
-                return _metrics(self._own_metrics() + prometheus.text(volumes))
+                return _metrics_response(self._own_metrics() + prometheus.text(volumes))
             case ["metrics", "slis"]:
-                return _metrics(prometheus.text(metrics.slis(self._health_checks)) + process_metrics())
+                return _metrics_response(prometheus.text(metrics.slis(self._health_checks)) + process_metrics())
             case ["metrics", "resource"]:
-                return _metrics(prometheus.text(await self._resource_metrics()))
+                return _metrics_response(prometheus.text(await self._resource_metrics()))
             case ["metrics", "cadvisor"]:
-                pods = await self._usage(details=True)
-                disks = disk_io.of_machine() if self._facts().real else {}
-                return _metrics(prometheus.text(metrics.cadvisor(self._node(pods), pods, disks)))
+                pods = await self._pod_usages(details=True)
+                disks = disk_io.read_machine_io() if self._facts().real else {}
+                return _metrics_response(prometheus.text(metrics.cadvisor(self._node_usage(pods), pods, disks)))
             case ["metrics", "probes"]:
-                return _metrics(prometheus.text(metrics.probes(self._probe_counts())))
+                return _metrics_response(prometheus.text(metrics.probes(self._probe_counts())))
             case ["stats", "summary"]:
-                pods = await self._usage(details=True)
+                pods = await self._pod_usages(details=True)
                 usage = await self._volume_usage()
                 pods = [replace(pod, volumes=usage.get(pod.pod["metadata"]["uid"], ())) for pod in pods]
-                return _json(metrics.summary(self._node(pods), pods))
+                return _json_response(metrics.summary(self._node_usage(pods), pods))
             case ["containerLogs", namespace, pod, container]:
                 parked = await self._load_pod(namespace, pod) if self._load_pod is not None else None
-                return self._logs(parked or self._pod(namespace, pod), container, query)
+                return self._stream_logs(parked or self._find_pod(namespace, pod), container, query)
             case ["logs", *rest] if self._facts().real:
                 entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
                 if isinstance(entry, bytes):
@@ -185,11 +185,11 @@ class Handlers:
             case ["images", digest] if self.export is not None:
                 return StreamResponse("application/x-tar", await self.export(digest))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
-                view = self._pod(namespace, pod, rest[0] if len(rest) == 2 else "")
+                view = self._find_pod(namespace, pod, rest[0] if len(rest) == 2 else "")
                 return await self._stream(verb, view, rest[-1], query)
             case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
-                return await self._forward(self._pod(namespace, pod, rest[0] if rest else ""), query)
-        return _text(404, "404 page not found\n")
+                return await self._port_forward(self._find_pod(namespace, pod, rest[0] if rest else ""), query)
+        return _text_response(404, "404 page not found\n")
 
     async def _running_pods(self) -> list[dict[str, Any]]:
         """List the runtime's pods with their running containers, newest first."""
@@ -209,11 +209,11 @@ class Handlers:
 
     async def _resource_metrics(self) -> list[prometheus.Family]:
         try:
-            pods = await self._usage()
+            pods = await self._pod_usages()
         except RuntimeCallError as error:
             log.warning("could not read the containers' usage", extra={"error": error})
             return [metrics.scrape_error(failed=True)]
-        return metrics.resource(self._node(pods), pods)
+        return metrics.resource(self._node_usage(pods), pods)
 
     async def _volume_usage(self) -> dict[str, list[dict[str, Any]]]:
         pending = {view.pod["metadata"]["uid"]: view.volume_statistics() for view in self._pods()}
@@ -229,12 +229,12 @@ class Handlers:
             if RELEASED_PREFIX + name in (metadata.get("annotations") or {}):
                 await in_disk_thread(lambda: volumes.remove(name))
             elif await in_disk_thread(lambda: bool(volumes.record(name) or volumes.copies(name))):
-                return _text(403, f"volume {name} has not been released")
+                return _text_response(403, f"volume {name} has not been released")
         except (ApiError, OSError) as error:
-            return _text(500, f"cannot remove volume {name}: {error}")
-        return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
+            return _text_response(500, f"cannot remove volume {name}: {error}")
+        return _json_response({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 
-    def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:
+    def _find_pod(self, namespace: str, name: str, uid: str = "") -> PodView:
         def matches(view: PodView) -> bool:
             metadata = view.pod["metadata"]
             return (metadata["namespace"], metadata["name"]) == (namespace, name) and uid in ("", metadata["uid"])
@@ -245,29 +245,31 @@ class Handlers:
         # Take the newest pod: an older one with the same name may still be terminating.
         return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
 
-    def _container(self, view: PodView, name: str, previous: bool = False) -> Container:
+    def _find_container(self, view: PodView, name: str, previous: bool = False) -> Container:
         if all(c["name"] != name for c in every_container(view.pod)):
             metadata = view.pod["metadata"]
             raise LookupError(f'container "{name}" not found in pod "{metadata["name"]}"')
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
             # Follow `lastState`. During a back-off, it names the container that exited most recently.
-            last = ((_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get("containerID") or ""
+            last = ((_container_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get(
+                "containerID"
+            ) or ""
             found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
             if not found:
                 raise ValueError(f"previous terminated {where} not found")
             return found[0]
         found = [c for c in view.containers.values() if c.name == name and c.state is not ContainerState.CREATED]
         if not found:
-            reason = ((_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
+            reason = ((_container_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
             reason = str(reason or "ContainerCreating")
             raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
         return max(found, key=lambda c: (c.attempt, c.created_at))
 
-    def _logs(self, view: PodView, name: str, query: Query) -> StreamResponse:
+    def _stream_logs(self, view: PodView, name: str, query: Query) -> StreamResponse:
         flat = {k: v[-1] for k, v in query.items() if v}
         options = LogOptions.parse(flat, time.time())
-        container = self._container(view, name, flat.get("previous", "") in ("true", "1"))
+        container = self._find_container(view, name, flat.get("previous", "") in ("true", "1"))
         containers = view.containers  # The stream must not keep the whole pod in memory.
 
         async def running() -> bool:
@@ -281,7 +283,7 @@ class Handlers:
         return StreamResponse("text/plain", read(path, options, running, readers))
 
     async def _stream(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
-        container = self._container(view, name)
+        container = self._find_container(view, name)
         if container.state is not ContainerState.RUNNING:
             raise LookupError(f'container not found ("{name}")')
 
@@ -303,7 +305,7 @@ class Handlers:
         url = await self._runtime.exec_url(container.id, command, tty=tty, stdin=stdin, stdout=stdout, stderr=stderr)
         return Upgrade(url)
 
-    async def _forward(self, view: PodView, query: Query) -> Upgrade:
+    async def _port_forward(self, view: PodView, query: Query) -> Upgrade:
         ready = [s for s in view.sandboxes.values() if s.ready]
         if not ready:
             raise LookupError("pod is not running")
@@ -323,7 +325,7 @@ class Handlers:
                 found[("container", container), *where, ("probe_type", kind), ("result", result)] = count
         return found
 
-    async def _usage(self, details: bool = False) -> list[PodUsage]:
+    async def _pod_usages(self, details: bool = False) -> list[PodUsage]:
         """Measure all pods. `details` adds the counters of their containers' cgroups and of their networks."""
         by_id = {s.id: s for s in await self._runtime.stats()}
         found = []
@@ -336,7 +338,7 @@ class Handlers:
             return found
         return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, found, details)
 
-    def _node(self, pods: Sequence[PodUsage]) -> NodeUsage:
+    def _node_usage(self, pods: Sequence[PodUsage]) -> NodeUsage:
         """Return the node's usage. A hollow node shares its machine, so it reports the sum of its pods."""
         machine, facts = self._machine(), self._facts()
         return NodeUsage(
@@ -373,24 +375,24 @@ def _add_cgroup_counters(cgroups: Cgroups, pods: list[PodUsage], details: bool) 
     ]
 
 
-def _status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+def _container_status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     """The container's entry of the pod's status, or {}."""
     status = pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
 
 
-def _text(code: int, text: str) -> Response:
+def _text_response(code: int, text: str) -> Response:
     return Response(code, "text/plain; charset=utf-8", text.encode())
 
 
-def _json(value: Any) -> Response:
+def _json_response(value: Any) -> Response:
     return Response(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
 
 
 def _pod_list(items: Sequence[Mapping[str, Any]]) -> Response:
-    return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
+    return _json_response({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
 
 
-def _metrics(text: str) -> Response:
+def _metrics_response(text: str) -> Response:
     return Response(200, prometheus.CONTENT_TYPE, text.encode())

@@ -79,7 +79,7 @@ def format_cri_time(wall: float) -> str:
     return format_nanoseconds(round(wall * 1e9))
 
 
-def _utc(stamp: bytes) -> str:
+def _normalize_timestamp(stamp: bytes) -> str:
     """Normalize a line's timestamp to the format of `format_cri_time`."""
     text = stamp.decode(errors="replace")
     if text.endswith("Z"):
@@ -94,7 +94,7 @@ def _utc(stamp: bytes) -> str:
 def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
     """Return a line's time and content, or None if it is invalid. A partial line has no newline."""
     if line.startswith(b"{"):
-        return _docker_line(line)
+        return _parse_docker_line(line)
     parts = line.rstrip(b"\n").split(b" ", 3)
     if len(parts) < 3 or parts[1] not in (b"stdout", b"stderr"):
         return None
@@ -103,7 +103,7 @@ def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
     return parts[0], content if unfinished else content + b"\n"
 
 
-def _docker_line(line: bytes) -> tuple[bytes, bytes] | None:
+def _parse_docker_line(line: bytes) -> tuple[bytes, bytes] | None:
     try:
         found = json.loads(line)
         return found["time"].encode(), found["log"].encode()
@@ -166,7 +166,7 @@ class _LineFilter:
             if parsed is None:
                 continue
             stamp, content = parsed
-            if self._options.since and _utc(stamp) < self._options.since:
+            if self._options.since and _normalize_timestamp(stamp) < self._options.since:
                 continue
             if self._options.timestamps and self._line_start:
                 content = stamp + b" " + content

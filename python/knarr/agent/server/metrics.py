@@ -13,7 +13,7 @@ from typing import Any, Literal
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
 from knarr.kits.text.quantity import amount, milli, whole
 
-from ..host.cgroups import CgroupCounters, Interface
+from ..host.cgroups import CgroupCounters, InterfaceCounters
 from ..host.disk_io import DiskIo
 from ..pods.observed import timestamp
 from ..pods.podspec import every_container
@@ -36,7 +36,7 @@ class PodUsage:
     sandbox: str = ""  # its id
     cgroup: str = ""
     counters: Mapping[str, CgroupCounters] = field(default_factory=dict)  # by container id
-    interfaces: Sequence[Interface] = ()  # Pods in the host's network have none.
+    interfaces: Sequence[InterfaceCounters] = ()  # Pods in the host's network have none.
     volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
     cgroup_cpu_ns: int = 0  # Unlike the sum of the containers, it does not fall when one restarts.

@@ -32,14 +32,19 @@ def render(config: AgentConfig, table: PodTable, events_dropped: int, logs: Mapp
         process_metrics.build_info(process_metrics.version(LEVEL.removeprefix("v"))),
         gauge("kubelet_node_name", "The node's name, as a label.", 1, node=config.node_name),
         Family("knarr_agent_events_dropped_total", "counter", "Events that were not sent.", dropped),
-        *_pods(table),
-        *_certificates(config),
+        *_pod_metrics(table),
+        *_certificate_metrics(config),
         *(each.family() for each in (*recorded.ALL, *network.ALL)),
     ]
-    return text(families) + _log_store(logs) + process_metrics.client_metrics() + process_metrics.process_metrics()
+    return (
+        text(families)
+        + _render_log_store_metrics(logs)
+        + process_metrics.client_metrics()
+        + process_metrics.process_metrics()
+    )
 
 
-def _pods(table: PodTable) -> list[Family]:
+def _pod_metrics(table: PodTable) -> list[Family]:
     workers = table.all_workers()
     pods = sum(any(sandbox.ready for sandbox in worker.sandboxes.values()) for worker in workers)
     containers = sum(each.state is ContainerState.RUNNING for worker in workers for each in worker.containers.values())
@@ -57,7 +62,7 @@ def _pods(table: PodTable) -> list[Family]:
     ]
 
 
-def _certificates(config: AgentConfig) -> list[Family]:
+def _certificate_metrics(config: AgentConfig) -> list[Family]:
     if config.pki_dir is None:
         return []
     expiry = process_metrics.certificate_expiry(config.pki_dir)
@@ -79,7 +84,7 @@ def _count(file: Path) -> int:
         return 0
 
 
-def _log_store(values: Mapping[str, float]) -> str:
+def _render_log_store_metrics(values: Mapping[str, float]) -> str:
     by_name: dict[str, str] = collections.defaultdict(str)
     for series, value in values.items():
         by_name[series.partition("{")[0]] += f"{series} {value!r}\n"

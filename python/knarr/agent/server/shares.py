@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import Final, Protocol
 
-from knarr.kits.shares import FairAmounts
+from knarr.kits.shares import FairBudget
 
-from .access import segments
+from .access import path_segments
 
 NAMESPACE_STREAMS_MAX: Final = 512
 """This allows more than four streams for each pod of a full node."""
@@ -25,20 +25,20 @@ class Stream(Hashable, Protocol):
 
 def pod_namespace(path: str) -> str:
     """Return the namespace in a request path, or "" if the path is not about a pod."""
-    parts = segments(path)
+    parts = path_segments(path)
     return parts[1] if len(parts) > 1 and parts[0] in _POD_PATHS else ""
 
 
 def tenant_of(path: str, query: Iterable[tuple[str, str]]) -> str:
     """Return the tenant that a request is charged to. All searches without a namespace count as one."""
-    if segments(path) == ["logSearch"]:
+    if path_segments(path) == ["logSearch"]:
         return dict(query).get("namespace") or "*"
     return pod_namespace(path)
 
 
 class StreamShares:
     def __init__(self) -> None:
-        self._amounts = FairAmounts(STREAMS_MAX, NAMESPACE_STREAMS_MAX, NAMESPACE_STREAMS_MIN)
+        self._amounts = FairBudget(STREAMS_MAX, NAMESPACE_STREAMS_MAX, NAMESPACE_STREAMS_MIN)
         self._namespaces: dict[Stream, str] = {}
 
     def admit(self, namespace: str, stream: Stream) -> bool:

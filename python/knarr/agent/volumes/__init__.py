@@ -109,12 +109,12 @@ class PodVolumes:
         spec = [volume for volume in self._context.pod["spec"].get("volumes") or () if volume["name"] not in skip]
         budget, account_budget = Budget(self._pools), Budget(self._pools, entries_max=ACCOUNT_ENTRIES_MAX)
         async with budget.computing():
-            reserved = nested.directories(self._context.pod)
+            reserved = nested.nested_mount_directories(self._context.pod)
 
         async def set_up(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
             try:
-                with measure.operation("volume_mount", lambda: [self._plugin(volume)]):
+                with measure.time_operation("volume_mount", lambda: [self._plugin_name(volume)]):
                     if name not in self._volumes:
                         self._volumes[name] = create_volume(volume, self._context)
                     made = self._volumes[name]
@@ -140,23 +140,25 @@ class PodVolumes:
         size, pool = sum(len(file.data) + Budget.BYTES_PER_FILE for file in files.values()), self._pools.file_bytes
         if reserved:
             budget.count(sum(map(len, reserved)))
-        if not pool.request(*self._holder(name), size if size > SMALL_VOLUME_BYTES else 0):
+        if not pool.request(*self._quota_key(name), size if size > SMALL_VOLUME_BYTES else 0):
             share = f"at most {pool.share >> 20} MiB"
             raise VolumeError(f"the namespace has used up its share of this node's files from API objects ({share})")
         if self._context.files:
             await self.disk.run(partial(volume.write, files, reserved), WRITE_THREADS)
 
-    def _holder(self, name: str) -> tuple[str, tuple[Path, str]]:
+    def _quota_key(self, name: str) -> tuple[str, tuple[Path, str]]:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
 
     def release(self) -> None:
         """Return the size of the removed files to the namespace's share."""
         for name in self._volumes:
-            self._pools.file_bytes.set(*self._holder(name), 0)
+            self._pools.file_bytes.set(*self._quota_key(name), 0)
 
     async def teardown(self) -> None:
         """Wait for pending disk work, then unmount and remove the pod's directory. Raises OSError."""
-        with measure.operation("volume_unmount", lambda: [plugin for plugin, is_ready in self.states() if is_ready]):
+        with measure.time_operation(
+            "volume_unmount", lambda: [plugin for plugin, is_ready in self.states() if is_ready]
+        ):
             await self._teardown()
 
     async def _teardown(self) -> None:
@@ -179,9 +181,9 @@ class PodVolumes:
     def states(self) -> list[tuple[str, bool]]:
         """For each volume whose setup has begun: its plugin, and whether it is ready."""
         begun = (each for each in self._context.pod["spec"].get("volumes") or () if each["name"] in self._volumes)
-        return [(self._plugin(volume), volume["name"] in self._ready) for volume in begun]
+        return [(self._plugin_name(volume), volume["name"] in self._ready) for volume in begun]
 
-    def _plugin(self, volume: Mapping[str, Any]) -> str:
+    def _plugin_name(self, volume: Mapping[str, Any]) -> str:
         made, csi = self._volumes.get(volume["name"]), self._context.csi
         source = made.source if isinstance(made, Claim) else volume
         return measure.plugin_name(source, lambda driver: csi is not None and csi.registered(driver) is not None)
@@ -215,14 +217,14 @@ class PodVolumes:
         """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError."""
         made = []
         variables = cache(lambda: environment(self._context.pod, container, sources))
-        root_of = cache(self._root)
+        root_of = cache(self._mount_source)
         for index, mount in enumerate(container.get("volumeMounts") or ()):
             if mount["name"] not in self._ready:
                 raise ConfigError(f'cannot find volume "{mount["name"]}" to mount into container "{container["name"]}"')
             volume = self._volumes[mount["name"]]
             if isinstance(volume, Claim) and volume.is_block:
                 raise ConfigError(f"volume {mount['name']} has volumeMode Block, but is specified in volumeMounts")
-            self._verify(mount["name"])
+            self._verify_source(mount["name"])
             host = root = root_of(mount["name"])
             part = wanted_subpath(mount, variables)
             if part:
@@ -257,11 +259,11 @@ class PodVolumes:
                 raise ConfigError(f'cannot find volume "{name}" to pass into container "{container["name"]}"')
             if not volume.is_block:
                 raise ConfigError(f"volume {name} has volumeMode Filesystem, but is specified in volumeDevices")
-            self._verify(name)
+            self._verify_source(name)
             made.append(Device(device["devicePath"], str(volume.path), "r" if volume.read_only else "mrw"))
         return tuple(made)
 
-    def _verify(self, name: str) -> None:
+    def _verify_source(self, name: str) -> None:
         volume = self._volumes[name]
         if self._context.files and isinstance(volume, Claim | HostPath):
             try:
@@ -270,7 +272,7 @@ class PodVolumes:
                 message = f'MountVolume.SetUp failed for volume "{name}" : {error}'
                 raise MountLost(message) from None
 
-    def _root(self, name: str) -> Path:
+    def _mount_source(self, name: str) -> Path:
         """Return the host path to mount, made shared if propagation needs it. A hostPath is left as it is."""
         context, volume = self._context, self._volumes[name]
         if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:

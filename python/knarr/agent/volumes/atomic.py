@@ -50,8 +50,8 @@ def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], N
     version = _current_version(folder)
     changed = not version or not _has_contents(folder / version, files)
     if changed:
-        version = _publish(folder, files, prepare)
-    _link(folder, files)
+        version = _publish_version(folder, files, prepare)
+    _sync_links(folder, files)
     for name in os.listdir(folder):
         if name.startswith("..") and name not in (DATA, version):
             tree.remove(folder / name)
@@ -82,7 +82,7 @@ def _has_contents(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
         return False
 
 
-def _publish(folder: Path, files: Mapping[PurePosixPath, File], prepare: Callable[[Path], None]) -> str:
+def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare: Callable[[Path], None]) -> str:
     """Write a new version and point `..data` to it. Returns its name."""
     seconds, nanoseconds = divmod(time.time_ns(), 1_000_000_000)
     name = f"..{time.strftime('%Y_%m_%d_%H_%M_%S', time.gmtime(seconds))}.{nanoseconds:09d}"
@@ -105,7 +105,7 @@ def _publish(folder: Path, files: Mapping[PurePosixPath, File], prepare: Callabl
     return name
 
 
-def _link(folder: Path, paths: Iterable[PurePosixPath]) -> None:
+def _sync_links(folder: Path, paths: Iterable[PurePosixPath]) -> None:
     """Create the links that containers open, and remove all others. Directories and files stay, because other volumes
     are mounted there."""
     links = {_link_path(folder, path) for path in paths}

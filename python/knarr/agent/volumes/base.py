@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-from knarr._released import earlier_order
+from knarr._released import accepts_legacy_order
 
 from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
@@ -77,7 +77,7 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
     raise VolumeError(f"the volume of claim {claim} is unknown")
 
 
-@earlier_order(4, "mounts", when=lambda value: isinstance(value, bool))
+@accepts_legacy_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
     """The inputs of a volume. `warn` and `inform` record an Event."""

@@ -65,7 +65,7 @@ class Claim:
             if self._context.files and self._volume["spec"].keys() & {"hostPath", "local"}:
                 self._apply_mount_options()
             self._in_use = self._context.is_in_use(self._name)
-            self._remote = self._make_remote() if self._context.files else None
+            self._remote = self._create_remote_volume() if self._context.files else None
         if self._remote is not None:
             await self._remote.fetch(budget)
 
@@ -117,7 +117,7 @@ class Claim:
         text = (self._volume.get("metadata", {}).get("annotations") or {}).get(GROUP_ANNOTATION, "")
         return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) <= UID_MAX else None
 
-    def _make_remote(self) -> CsiVolume | Nfs | None:
+    def _create_remote_volume(self) -> CsiVolume | Nfs | None:
         name, spec = self._volume["metadata"]["name"], self._volume["spec"]
         # A pod may list a claim twice. It is mounted once, and read-only only if all uses are.
         uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
@@ -149,7 +149,7 @@ class Claim:
         if "local" in self.source and self.is_block:
             self._find_device()
         elif "local" in self.source:
-            self._find_local(was_created=True)
+            self._resolve_local_path(was_created=True)
         elif "hostPath" in self.source:
             HostPath(self.source["hostPath"]).verify()
 
@@ -163,7 +163,7 @@ class Claim:
     def _path_error(self, path: Path, problem: str) -> VolumeError:
         return VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{path}" {problem}')
 
-    def _find_local(self, was_created: bool) -> None:
+    def _resolve_local_path(self, was_created: bool) -> None:
         context, path, metadata = self._context, Path(self.source["local"]["path"]), self._volume["metadata"]
         annotations = metadata.get("annotations") or {}
         local = context.local
@@ -181,7 +181,7 @@ class Claim:
     def _setup_local(self) -> None:
         context = self._context
         # Earlier releases kept no record, but a pod that has run shows that its volumes existed.
-        self._find_local(was_created=_has_run(context.pod.get("status") or {}))
+        self._resolve_local_path(was_created=_has_run(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
             return  # Skip fsGroup: a reader or second pod, such as a backup, must not change a live database's files.
         apply_fs_group_once(self.path.resolve(), context)

@@ -25,19 +25,19 @@ class EmptyDir:
         self._size_bytes = 0
 
     @property
-    def _memory(self) -> bool:
+    def _is_memory_backed(self) -> bool:
         return self._spec.get("medium") == "Memory"
 
     async def fetch(self, budget: Budget) -> None:
-        self._size_bytes = self._size() if self._memory else 0
+        self._size_bytes = self._tmpfs_size() if self._is_memory_backed else 0
 
     def setup(self) -> None:
-        in_memory = self._memory and self._context.mounts
+        in_memory = self._is_memory_backed and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else self.path.is_dir()
         if exists and self._context.has_started():
             return
-        if self._spec.get("medium") and not self._memory:
+        if self._spec.get("medium") and not self._is_memory_backed:
             raise VolumeError(f'emptyDir medium "{self._spec["medium"]}" is not supported; use Memory or none')
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
@@ -46,7 +46,7 @@ class EmptyDir:
         self.path.chmod(0o1777 if in_memory else 0o777)
         apply_fs_group(self.path, self._context.fs_group, read_only=False)
 
-    def _size(self) -> int:
+    def _tmpfs_size(self) -> int:
         """The size of a tmpfs in bytes: the smallest of its own limit, the pod's and the node's memory; 0: the kernel's
         default, half of the memory."""
         limits = [whole(amount(self._context.sources().allocatable, "memory"))]
@@ -61,4 +61,4 @@ class EmptyDir:
     def usage_limit(self) -> int | None:
         """Return the sizeLimit that eviction enforces. It is None for a tmpfs, which the kernel limits."""
         limit = self._spec.get("sizeLimit")
-        return None if limit is None or self._memory else whole(quantity(limit)) or None
+        return None if limit is None or self._is_memory_backed else whole(quantity(limit)) or None

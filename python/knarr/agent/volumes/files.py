@@ -39,14 +39,14 @@ class FilesVolume:
 
     def write(self, files: Mapping[str, File], reserved: Iterable[nested.Parts]) -> None:
         """Write the files, and the `reserved` directories for nested mounts. Blocks. Raises VolumeError, OSError."""
-        self._make()
+        self._ensure_directory()
         nested.reserve_directories(self.path, reserved)
         atomic.write(self.path, files, lambda version: apply_fs_group(version, self._context.fs_group, read_only=True))
 
     def has_files(self) -> bool:
         return os.path.lexists(self.path / atomic.DATA)
 
-    def _make(self) -> None:
+    def _ensure_directory(self) -> None:
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.

@@ -34,7 +34,7 @@ def plugin_name(source: Mapping[str, Any], is_registered: Callable[[str], bool])
 
 
 @contextmanager
-def operation(name: str, plugins: Callable[[], Iterable[str]]) -> Iterator[None]:
+def time_operation(name: str, plugins: Callable[[], Iterable[str]]) -> Iterator[None]:
     """Time an operation on volumes. plugins() is called at its end, when the volumes of claims are known."""
     began = time.monotonic()
 
@@ -59,13 +59,13 @@ class FilesystemUsage:
     async def measure(self, path: Path) -> dict[str, int]:
         """The fields of the stats summary; empty if there is no result in time."""
         if self._running is None or self._running.done():
-            self._running = in_disk_thread(lambda: _usage(path))
+            self._running = in_disk_thread(lambda: _filesystem_stats(path))
         running = self._running
         await asyncio.wait((running,), timeout=CALL_SECONDS)
         return running.result() if running.done() else {}
 
 
-def _usage(path: Path) -> dict[str, int]:
+def _filesystem_stats(path: Path) -> dict[str, int]:
     try:
         disk = os.statvfs(path)
     except OSError as error:

@@ -25,13 +25,13 @@ Parts = tuple[str, ...]
 """The components of a path."""
 
 
-def directories(pod: Mapping[str, Any]) -> dict[str, set[Parts]]:
+def nested_mount_directories(pod: Mapping[str, Any]) -> dict[str, set[Parts]]:
     """The directories that lead to nested mounts, by volume."""
     host_paths = {each["name"] for each in pod["spec"].get("volumes") or () if "hostPath" in each}
     found: dict[str, set[Parts]] = {}
     for container in every_container(pod):
         mounts = {mount["mountPath"]: mount for mount in container.get("volumeMounts") or ()}
-        for outer, inner, relative in _nesting(mounts):
+        for outer, inner, relative in _nested_paths(mounts):
             if not _has_subpath(mounts[outer]):
                 may_be_file = _has_subpath(mounts[inner]) or mounts[inner]["name"] in host_paths
                 found.setdefault(mounts[outer]["name"], set()).add(relative[:-1] if may_be_file else relative)
@@ -51,7 +51,7 @@ def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | 
     """Map each mount's container path to the mounts directly inside it. The runtime's own have no source."""
     sources = dict.fromkeys(RUNTIME_FILES) | {mount.container_path: Path(mount.host_path) for mount in mounts}
     found: dict[str, list[tuple[Parts, Path | None]]] = {}
-    for outer, inner, relative in _nesting(sources):
+    for outer, inner, relative in _nested_paths(sources):
         found.setdefault(outer, []).append((relative, sources[inner]))
     return found
 
@@ -67,7 +67,7 @@ def create_mount_point(outer: Mount, relative: Parts, source: Path | None) -> No
                 tree.create_file(target.name, b"", MOUNT_POINT_MODE, parent)
 
 
-def _nesting(paths: Iterable[str]) -> Iterator[tuple[str, str, Parts]]:
+def _nested_paths(paths: Iterable[str]) -> Iterator[tuple[str, str, Parts]]:
     """For each nested mount, yield the nearest enclosing path, its own path, and the relative path between them."""
     cleaned = {PurePosixPath(posixpath.normpath("/" + path.lstrip("/"))).parts: path for path in paths}
     enclosing: list[tuple[Parts, str]] = []

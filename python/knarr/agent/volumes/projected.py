@@ -37,7 +37,7 @@ async def payload(
                 files[one["path"]] = File(token.value.encode(), 0o600 if private else default_mode, user)
             else:
                 async with budget.computing():
-                    files |= _files(part, context.pod, sources, default_mode, budget)
+                    files |= _source_files(part, context.pod, sources, default_mode, budget)
         except VolumeError as error:
             errors.append(str(error))
     if errors:
@@ -45,7 +45,7 @@ async def payload(
     return files, renew_at
 
 
-def _files(
+def _source_files(
     part: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
 ) -> dict[str, File]:
     if one := part.get("configMap"):

@@ -57,7 +57,7 @@ MATCH_RESOURCES = TypeRules(
 SERVICE = TypeRules("ServiceReference", type=f"{_GROUP}.ServiceReference", defaults=(set_to("port", 443),))
 
 
-def configuration(*, mutating: bool) -> Kind:
+def webhook_configuration_kind(*, mutating: bool) -> Kind:
     """Declare the kind MutatingWebhookConfiguration or ValidatingWebhookConfiguration."""
     name = "MutatingWebhook" if mutating else "ValidatingWebhook"
     webhooks = at("webhooks", at("[*]", apply(name)), unique("name", report="name", skip_empty=True))
@@ -65,7 +65,7 @@ def configuration(*, mutating: bool) -> Kind:
         group="admissionregistration.k8s.io",
         version="v1",
         kind=f"{name}Configuration",
-        types=(_webhook(name, mutating=mutating),),
+        types=(_webhook_rules(name, mutating=mutating),),
         create=(meta_create(namespaced=False), webhooks),
         update=(meta_update(), webhooks),
         generation=("webhooks",),
@@ -74,7 +74,7 @@ def configuration(*, mutating: bool) -> Kind:
     )
 
 
-def _webhook(type_: str, *, mutating: bool) -> TypeRules:
+def _webhook_rules(type_: str, *, mutating: bool) -> TypeRules:
     reinvocation: tuple[Node, ...] = (at("reinvocationPolicy", one_of("IfNeeded", "Never")),) if mutating else ()
     selectors = ("namespaceSelector", "objectSelector")
     return TypeRules(

@@ -101,7 +101,7 @@ _SOURCES: dict[str, tuple[Node, ...]] = {
 }
 
 
-def _first_source() -> Node:
+def _metric_source_rule() -> Node:
     """Return a rule that validates the first metric source that is set, even if `type` names another source."""
     rules: tuple[Node, ...] = ()
     for name, of in reversed(_SOURCES.items()):
@@ -150,7 +150,7 @@ AUTOSCALER_SPEC = TypeRules(
             "metrics[*]",
             at("type", required("must specify a metric source type")),
             at("type", one_of("ContainerResource", "External", "Object", "Pods", "Resource")),
-            _first_source(),
+            _metric_source_rule(),
             native("autoscalerMetric"),
         ),
         when(

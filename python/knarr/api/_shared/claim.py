@@ -21,7 +21,7 @@ from knarr.declare.rules import (
 )
 
 
-def _source(*more: Node) -> tuple[Node, ...]:
+def _data_source_rules(*more: Node) -> tuple[Node, ...]:
     """Return the rules for `dataSource` or `dataSourceRef`."""
     return (
         at("name", required()),
@@ -51,8 +51,8 @@ CLAIM_SPEC = TypeRules(
         native("claimedStorage"),
         at("storageClassName", text("dns1123Subdomain")),
         at("volumeMode", when(is_set(pointer=True), one_of("Block", "Filesystem"))),
-        at("dataSource", when(is_set(pointer=True), *_source())),
-        at("dataSourceRef", when(is_set(pointer=True), *_source(at("namespace", text("dns1123Label"))))),
+        at("dataSource", when(is_set(pointer=True), *_data_source_rules())),
+        at("dataSourceRef", when(is_set(pointer=True), *_data_source_rules(at("namespace", text("dns1123Label"))))),
         # Kubernetes passes the field's path as the invalid value, which its messages print as {}.
         when(
             all_of(_BOTH, is_set("dataSourceRef.namespace")),

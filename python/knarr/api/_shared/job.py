@@ -32,7 +32,7 @@ _MANY_MAX = 10_000
 _MANY = f"when completions are above {_MANY_COMPLETIONS} and used with backoff limit per index"
 
 
-def _above(place: str, bound: int) -> Node:
+def _is_greater_than(place: str, bound: int) -> Node:
     return not_(less(place, bound + 1))
 
 
@@ -56,7 +56,7 @@ _INDEXED = (
     ),
     at("maxFailedIndexes", between(high=_INDEXED_MAX)),
     when(
-        all_of(_above("completions", _MANY_COMPLETIONS), is_set("backoffLimitPerIndex", pointer=True)),
+        all_of(_is_greater_than("completions", _MANY_COMPLETIONS), is_set("backoffLimitPerIndex", pointer=True)),
         at(
             "maxFailedIndexes",
             required(f"must be specified when completions is above {_MANY_COMPLETIONS}", pointer=True),
@@ -142,8 +142,8 @@ def job_warnings(spec: str) -> Node:
             when(
                 all_of(
                     is_value("completionMode", "Indexed"),
-                    _above("completions", _MANY_COMPLETIONS),
-                    _above("parallelism", _MANY_MAX),
+                    _is_greater_than("completions", _MANY_COMPLETIONS),
+                    _is_greater_than("parallelism", _MANY_MAX),
                 ),
                 fail("invalid", many),
             ),

@@ -70,7 +70,7 @@ SUBJECT = TypeRules(
 )
 
 
-def role_binding(*kinds: str, namespaced: bool) -> Nodes:
+def role_binding_rules(*kinds: str, namespaced: bool) -> Nodes:
     """The rules for a binding to a role of one of these kinds."""
     subject = [apply("Subject")]
     if not namespaced:

@@ -155,7 +155,7 @@ POD_SECURITY_CONTEXT = TypeRules(
 )
 
 
-def _not_for_windows(*fields: str) -> list[Node]:
+def _forbid_on_windows(*fields: str) -> list[Node]:
     return [at(field, forbidden_pointer("cannot be set for a windows pod")) for field in fields]
 
 
@@ -186,12 +186,12 @@ OPERATING_SYSTEM = TypeRules(
         when(is_value("os.name", "linux"), _NOT_FOR_LINUX, *in_containers(_NOT_FOR_LINUX)),
         when(
             is_value("os.name", "windows"),
-            *_not_for_windows("hostIPC", "hostPID", "hostUsers", "shareProcessNamespace"),
-            at("securityContext", *_not_for_windows(*_COMMON_FIELDS, *_POD_FIELDS)),
+            *_forbid_on_windows("hostIPC", "hostPID", "hostUsers", "shareProcessNamespace"),
+            at("securityContext", *_forbid_on_windows(*_COMMON_FIELDS, *_POD_FIELDS)),
             *in_containers(at("securityContext", apply("SecurityContext.windows"))),
         ),
     ),
-    uses=(TypeRules("SecurityContext.windows", rules=_not_for_windows(*_COMMON_FIELDS, *_CONTAINER_FIELDS)),),
+    uses=(TypeRules("SecurityContext.windows", rules=_forbid_on_windows(*_COMMON_FIELDS, *_CONTAINER_FIELDS)),),
 )
 
 __all__ = [

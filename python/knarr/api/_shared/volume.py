@@ -33,7 +33,7 @@ from .claim import CLAIM_SPEC
 _MODE = "must be a number between 0 and 0777 (octal), both inclusive"
 
 
-def _mode(field: str) -> Node:
+def _file_mode_rule(field: str) -> Node:
     return at(field, between(0, 0o777, detail=_MODE))
 
 
@@ -58,7 +58,7 @@ KEY_TO_PATH = TypeRules(
     rules=(
         at("key", required()),
         at("path", required(), text("nonReservedPath")),
-        _mode("mode"),
+        _file_mode_rule("mode"),
     ),
 )
 
@@ -79,7 +79,7 @@ _FILE = (
             )
         ],
     ),
-    _mode("mode"),
+    _file_mode_rule("mode"),
 )
 
 DOWNWARD_FILE = TypeRules("DownwardAPIVolumeFile", rules=_FILE)
@@ -191,7 +191,7 @@ SOURCES: dict[str, Nodes] = {
     "gitRepo": (at("repository", required()), at("directory", text("localDescendingPath"))),
     "gcePersistentDisk": (),
     "awsElasticBlockStore": (at("volumeID", required()), _PARTITION),
-    "secret": (at("secretName", required()), _mode("defaultMode"), at("items[*]", apply("KeyToPath"))),
+    "secret": (at("secretName", required()), _file_mode_rule("defaultMode"), at("items[*]", apply("KeyToPath"))),
     "nfs": (at("server", required()), at("path", required(), text("absolutePath", empty=True))),
     "iscsi": iscsi(persistent=False),
     "glusterfs": (at("endpoints", required()), at("path", required())),
@@ -217,7 +217,7 @@ SOURCES: dict[str, Nodes] = {
         ),
         at("volume", required()),
     ),
-    "downwardAPI": (_mode("defaultMode"), native("downwardFiles")),
+    "downwardAPI": (_file_mode_rule("defaultMode"), native("downwardFiles")),
     "fc": (
         when(
             count_of(("targetWWNs", "wwids"), 0, 0),
@@ -233,7 +233,7 @@ SOURCES: dict[str, Nodes] = {
         ),
     ),
     "flexVolume": (at("driver", required()), at("options{key}", native("flexOption"))),
-    "configMap": (at("name", required()), _mode("defaultMode"), at("items[*]", apply("KeyToPath"))),
+    "configMap": (at("name", required()), _file_mode_rule("defaultMode"), at("items[*]", apply("KeyToPath"))),
     "azureFile": (at("secretName", required()), at("shareName", required())),
     "vsphereVolume": (at("volumePath", required()),),
     "photonPersistentDisk": (at("pdID", required()),),
@@ -254,7 +254,11 @@ SOURCES: dict[str, Nodes] = {
         at("volumeNamespace", text("dns1123Label")),
         secret_ref("name"),
     ),
-    "projected": (_mode("defaultMode"), at("sources[*]", apply("VolumeProjection")), native("projectedPaths")),
+    "projected": (
+        _file_mode_rule("defaultMode"),
+        at("sources[*]", apply("VolumeProjection")),
+        native("projectedPaths"),
+    ),
     "scaleIO": (at("gateway", required()), at("system", required()), at("volumeName", required())),
     "csi": (
         at("driver", native("driverName")),

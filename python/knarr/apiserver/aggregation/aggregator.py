@@ -102,7 +102,7 @@ class Aggregator:
     def _count_outages(self, found: Mapping[str, Object]) -> None:
         for name, before in self._api_services.items():
             if name in found and is_available(before) and not is_available(found[name]):
-                condition = custom_kinds.condition(found[name], "Available") or {}
+                condition = custom_kinds.find_condition(found[name], "Available") or {}
                 self._outages.increment(name, condition.get("reason", "UnknownReason"))
 
     def _read(self, name: str) -> Object | None:

@@ -38,12 +38,12 @@ def is_remote(api_service: Object) -> bool:
 
 
 def is_available(api_service: Object) -> bool:
-    return custom_kinds.is_true(api_service, "Available")
+    return custom_kinds.is_condition_true(api_service, "Available")
 
 
 def with_availability(api_service: Object, availability: Availability) -> Object | None:
     """The APIService with this condition; None if it has it already."""
-    old = custom_kinds.condition(api_service, "Available") or {}
+    old = custom_kinds.find_condition(api_service, "Available") or {}
     available, reason, message = availability
     if (old.get("status"), old.get("reason"), old.get("message")) == (str(available), reason, message):
         return None
@@ -66,13 +66,13 @@ def service_problem(reference: Object, service: Object | None, slices: Sequence[
     if not slices:
         return Availability(False, "EndpointsNotFound", f"cannot find endpointslices for {named}")
     name = port.get("name", "")
-    if not any(_serves(each, name) for each in slices):
+    if not any(_has_ready_endpoint(each, name) for each in slices):
         message = f'endpointslices for {named} have no addresses with port name "{name}"'
         return Availability(False, "MissingEndpoints", message)
     return None
 
 
-def _serves(endpoint_slice: Object, port_name: str) -> bool:
+def _has_ready_endpoint(endpoint_slice: Object, port_name: str) -> bool:
     ports, endpoints = endpoint_slice.get("ports") or (), endpoint_slice.get("endpoints") or ()
     has_port = any(each.get("name", "") == port_name and each.get("port") for each in ports)
     return has_port and any((each.get("conditions") or {}).get("ready") is not False for each in endpoints)

@@ -67,10 +67,10 @@ def _fetch_resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
     code, _, body = fetch(path, JSON)
     if code != 200:
         raise DiscoveryError(f"{path} returned {code}")
-    return from_legacy(json.loads(body).get("resources") or [])
+    return convert_legacy_resources(json.loads(body).get("resources") or [])
 
 
-def from_legacy(resources: list[Object]) -> list[Object]:
+def convert_legacy_resources(resources: list[Object]) -> list[Object]:
     """The entries of an APIResourceList in the form of aggregated discovery. A subresource may lack its parent, as the
     metrics of custom.metrics.k8s.io do."""
     found: dict[str, Object] = {}
@@ -134,7 +134,7 @@ def _fetch_openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenA
         return known
     v3, v2 = get(f"/openapi/v3/{path}") if url else None, get("/openapi/v2")
     try:
-        return OpenApi(url, v3, v2 and swagger_part(json.loads(v2), f"/{path}/"))
+        return OpenApi(url, v3, v2 and extract_swagger_paths(json.loads(v2), f"/{path}/"))
     except _MALFORMED as error:
         log.warning(
             "the OpenAPI v2 of an APIService is left out", extra={"api": "/".join(version), "error": repr(error)}
@@ -142,7 +142,7 @@ def _fetch_openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenA
         return OpenApi(url, v3)
 
 
-def swagger_part(document: Object, prefix: str) -> bytes:
+def extract_swagger_paths(document: Object, prefix: str) -> bytes:
     """The paths with this prefix, and the definitions that they need. Shared parameters are written out."""
     definitions: Object = {}
 

@@ -78,14 +78,14 @@ class Backend:
             try:
                 lines = lines[self._write(lines) :]
             except Exception as error:  # noqa: BLE001 - whatever it is, the thread must go on and report it
-                self._report(getattr(error, "strerror", None) or str(error) or repr(error))
+                self._set_error(getattr(error, "strerror", None) or str(error) or repr(error))
                 if is_last_try or isinstance(error, Rejected):
                     self.queue.lose(lines.count(b"\n"))
                     return isinstance(error, Rejected)
                 self._stopping.wait(wait)
                 wait = min(2 * wait, _RETRY_SECONDS[1])
             else:
-                self._report("")
+                self._set_error("")
         return True
 
     def _write(self, lines: bytes) -> int:
@@ -95,7 +95,7 @@ class Backend:
         finally:
             self._writing_since = None
 
-    def _report(self, error: str) -> None:
+    def _set_error(self, error: str) -> None:
         if error and not self._error:
             log.error("audit events cannot be delivered", extra={"backend": self.name, "error": error})
         elif self._error and not error:

@@ -35,7 +35,7 @@ def _lease_rule(*verbs: str) -> Object:
     return {"verbs": list(verbs), "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "namespaces": ["*"]}
 
 
-def _subject(name: str) -> Object:
+def _parse_subject(name: str) -> Object:
     """`user:NAME`, `group:NAME`, or `account:NAMESPACE` for all accounts there."""
     kind, _, of = name.partition(":")
     if kind == "account":
@@ -78,7 +78,7 @@ _SCHEMAS: Final[dict[str, tuple[str, int, str, tuple[str, ...], Object]]] = {
 }
 
 
-def _object(kind: str, name: str, spec: Object) -> Object:
+def _flow_control_object(kind: str, name: str, spec: Object) -> Object:
     metadata = {"name": name, "annotations": {"apf.kubernetes.io/autoupdate-spec": "true"}}
     return {"apiVersion": _VERSION, "kind": kind, "metadata": metadata, "spec": spec}
 
@@ -97,9 +97,9 @@ def _levels() -> Iterator[tuple[str, Object]]:
 def objects() -> Iterator[Object]:
     """All objects, with levels before the schemas that name them."""
     for name, spec in _levels():
-        yield _object("PriorityLevelConfiguration", name, spec)
+        yield _flow_control_object("PriorityLevelConfiguration", name, spec)
     for name, (level, precedence, flows, who, what) in _SCHEMAS.items():
         distinguished = {"distinguisherMethod": {"type": flows}} if flows else {}
-        rules = [{"subjects": [_subject(each) for each in who], **what}]
+        rules = [{"subjects": [_parse_subject(each) for each in who], **what}]
         reference = {"priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence}
-        yield _object("FlowSchema", name, {**reference, **distinguished, "rules": rules})
+        yield _flow_control_object("FlowSchema", name, {**reference, **distinguished, "rules": rules})

@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
 
-from knarr._released import earlier_form
+from knarr._released import accepts_legacy_signature
 from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists
-from knarr.kits.crypto.pem import blocks
+from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
 
@@ -38,7 +38,7 @@ def _ensure_at(local: Local, service_address: str, dns_address: str, masters: li
     publish(local, masters, port)
 
 
-@earlier_form(_ensure_at)
+@accepts_legacy_signature(_ensure_at)
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
     """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
     _ensure_defaults(local)
@@ -209,7 +209,7 @@ def publish_client_ca(
     for key, bundle in (("client-ca-file", authority), ("requestheader-client-ca-file", front_proxy_authority)):
         if bundle:
             present = prune(data.get(key, ""))
-            data[key] = "".join(each for each in blocks(bundle) or [bundle] if each not in present) + present
+            data[key] = "".join(each for each in pem_blocks(bundle) or [bundle] if each not in present) + present
     for key, value in REQUEST_HEADERS.items() if front_proxy_authority else ():
         values = _json_list(data.get(key, "[]"))
         if value not in values:

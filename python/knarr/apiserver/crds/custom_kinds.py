@@ -31,10 +31,13 @@ def kinds(definition: Mapping[str, Any]) -> list[Kind]:
     fields = {
         each["jsonPath"].removeprefix(".") for one in spec["versions"] for each in one.get("selectableFields", ())
     }
-    return [_kind(definition["metadata"]["name"], spec, names, version, sorted(fields)) for version in spec["versions"]]
+    return [
+        _declare_kind(definition["metadata"]["name"], spec, names, version, sorted(fields))
+        for version in spec["versions"]
+    ]
 
 
-def _kind(name: str, spec: Object, names: Object, version: Object, selected: list[str]) -> Kind:
+def _declare_kind(name: str, spec: Object, names: Object, version: Object, selected: list[str]) -> Kind:
     namespaced = spec["scope"] == "Namespaced"
     subresources = version.get("subresources") or {}
     has_status = subresources.get("status") is not None
@@ -55,9 +58,9 @@ def _kind(name: str, spec: Object, names: Object, version: Object, selected: lis
         has_status=has_status,
         generation=("*",),
         prepare_status=tuple(steps.keep(f"metadata.{field}") for field in _PRESERVED_METADATA),
-        subresources=tuple(_subresources(subresources)),
+        subresources=tuple(_declare_subresources(subresources)),
         selectable=tuple(Selectable(field, hidden=field not in own) for field in selected),
-        columns=(NAME, *_columns(version)),
+        columns=(NAME, *_printer_columns(version)),
         protobuf=False,
         unconditional_update=False,
         custom=Custom(
@@ -65,20 +68,20 @@ def _kind(name: str, spec: Object, names: Object, version: Object, selected: lis
             stored=version["storage"],
             served=version["served"],
             defined_by=(GROUP, PLURAL, name),
-            webhook=_webhook(spec),
+            webhook=_conversion_webhook(spec),
         ),
         deprecation=deprecation_warning(spec, version),
     )
 
 
-def _webhook(spec: Mapping[str, Any]) -> Object | None:
+def _conversion_webhook(spec: Mapping[str, Any]) -> Object | None:
     conversion: Object = spec.get("conversion") or {}
     return conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
 
 
 def has_invalid_ca_bundle(definition: Mapping[str, Any]) -> bool:
     """Whether the certificate of its conversion webhook can never be verified, because `caBundle` has none."""
-    bundle = ((_webhook(definition["spec"]) or {}).get("clientConfig") or {}).get("caBundle")
+    bundle = ((_conversion_webhook(definition["spec"]) or {}).get("clientConfig") or {}).get("caBundle")
     if not bundle:
         return False
     found = re.findall(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", base64.b64decode(bundle), re.DOTALL)
@@ -95,7 +98,7 @@ def _is_certificate(pem: str) -> bool:
     return True
 
 
-def _subresources(given: Object) -> Iterator[Subresource]:
+def _declare_subresources(given: Object) -> Iterator[Subresource]:
     if given.get("status") is not None:
         yield status(meta_update(finalizers="any"))
     scale = given.get("scale")
@@ -108,7 +111,7 @@ def _subresources(given: Object) -> Iterator[Subresource]:
         yield Subresource("scale", ("get", "patch", "update"), body=("autoscaling", "v1", "Scale"), scale=paths)
 
 
-def _columns(version: Object) -> Iterator[Column]:
+def _printer_columns(version: Object) -> Iterator[Column]:
     given = version.get("additionalPrinterColumns")
     if not given:
         yield Column(AGE.name, AGE.description, json_path=".metadata.creationTimestamp", type="date")
@@ -158,13 +161,13 @@ def accepted_names(definition: Mapping[str, Any]) -> AcceptedNames:
     )
 
 
-def condition(definition: Mapping[str, Any], kind: str) -> Object | None:
+def find_condition(definition: Mapping[str, Any], kind: str) -> Object | None:
     conditions = (definition.get("status") or {}).get("conditions") or ()
     return next((dict(found) for found in conditions if found["type"] == kind), None)
 
 
-def is_true(definition: Mapping[str, Any], kind: str) -> bool:
-    found = condition(definition, kind)
+def is_condition_true(definition: Mapping[str, Any], kind: str) -> bool:
+    found = find_condition(definition, kind)
     return found is not None and found["status"] == "True"
 
 
@@ -226,7 +229,7 @@ def desired_status(definition: Mapping[str, Any], others: Iterable[AcceptedNames
     conditions = old.get("conditions") or []
     why = conflict or ("NoConflicts", "no conflicts found")
     new = with_condition(conditions, "NamesAccepted", conflict is None, why, now)
-    if not is_true(definition, "Established"):
+    if not is_condition_true(definition, "Established"):
         why = ("NotAccepted", "not all names are accepted")
         trusted = not has_invalid_ca_bundle(definition)
         if conflict is None and trusted:

@@ -75,13 +75,13 @@ class DefinitionController:
         term = self._registry.gateway.leads(0, 0)
         found = dict(self._registry.machinery.revisions(GROUP, "v1", PLURAL))
         for name in self._known.keys() - found.keys():
-            self._remove(self._known.pop(name), frozenset())
+            self._remove_versions(self._known.pop(name), frozenset())
         # Names that a removed definition has freed may be wanted by others.
         fresh = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
         again = [name for name, known in self._known.items() if known.pending and term and name not in fresh]
         for name in [*fresh, *again]:
             try:
-                self._update(name, term)
+                self._reconcile_definition(name, term)
             except Exception as error:  # noqa: BLE001 - the other kinds must be served
                 log.warning("could not serve a definition", extra={"definition": name, "error": str(error)})
         self._on_reconciled(term)
@@ -97,7 +97,7 @@ class DefinitionController:
                 log.warning("could not read the definitions", extra={"error": str(error)})
                 self._ended.wait(_POLL_SECONDS)
 
-    def _update(self, name: str, term: int) -> None:
+    def _reconcile_definition(self, name: str, term: int) -> None:
         local = fence(self._registry.local, term)
         try:
             # Any revision will do, so this needs no leader.
@@ -132,7 +132,7 @@ class DefinitionController:
         """Serve an established definition as it is now. A definition whose served part is unchanged costs nothing."""
         metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
         known = self._known.get(name)
-        established = custom_kinds.is_true(definition, "Established")
+        established = custom_kinds.is_condition_true(definition, "Established")
         fingerprint = (
             (metadata["uid"], str(metadata["generation"]), json.dumps(accepted, sort_keys=True)) if established else ()
         )
@@ -150,14 +150,14 @@ class DefinitionController:
                 kinds = [replace(kind, custom=replace(kind.custom, served=True)) for kind in kinds if kind.custom]
             served = frozenset(kind.version for kind in kinds if kind.custom and kind.custom.served)
             if known is not None:
-                self._remove(known, served)
+                self._remove_versions(known, served)
             if self._is_built_in(new.summary.group, plural):
                 log.warning("a definition is not served: a built-in kind has its name", extra={"definition": name})
             else:
                 self._registry.add_kinds(*kinds)
                 new = replace(new, plural=plural, served=served)
         elif known is not None:
-            self._remove(known, frozenset())
+            self._remove_versions(known, frozenset())
         if deleting and new.served and (known is None or not known.deleting or known.fingerprint != fingerprint):
             self._registry.restrict_kind(new.summary.group, plural, _TERMINATING_VERBS)
         self._known[name] = new
@@ -167,7 +167,7 @@ class DefinitionController:
             (each["group"], each["plural"]) == (group, plural) and "custom" not in each for each in self._registry.kinds
         )
 
-    def _remove(self, known: _DefinitionState, kept: frozenset[str]) -> None:
+    def _remove_versions(self, known: _DefinitionState, kept: frozenset[str]) -> None:
         for version in known.served - kept:
             self._registry.remove_kind(known.summary.group, version, known.plural)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from knarr import _core
-from knarr.apiserver.encryption.state import Change, Master, Report, State, encode
+from knarr.apiserver.encryption.state import KeyChange, Master, MasterProgress, State, encode
 from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("knarr.apiserver")
 
-LEVEL: Final = 5  # the feature level that allows encrypted values
+ENCRYPTION_FEATURE_LEVEL: Final = 5  # the feature level that allows encrypted values
 _BATCH_SIZE: Final = 64  # Secrets that are rewritten at once
 _BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
@@ -108,16 +108,16 @@ class EncryptionManager:
             return
         self._core.write({}, {})  # a new store raises its feature level after its first write
         end = time.monotonic() + _LEVEL_SECONDS_MAX
-        while self._store.standing()["level"] < LEVEL:
+        while self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             if time.monotonic() > end:
-                raise OSError(f"the new store has not reached feature level {LEVEL}")
+                raise OSError(f"the new store has not reached feature level {ENCRYPTION_FEATURE_LEVEL}")
             time.sleep(0.001)
         key = self._first_key()
         records = {
             "keyring": self._core.keyring(key.secret, []),
-            "change": encode(Change(purge=False, finished=True)),
+            "change": encode(KeyChange(purge=False, finished=True)),
             "rewritten": key.id.encode(),
-            f"masters/{self._name}": encode(Report(self._this_master().member, key.id)),
+            f"masters/{self._name}": encode(MasterProgress(self._this_master().member, key.id)),
         }
         if self._core.write(records, {"keyring": 0}):
             self._file.make_current(key)
@@ -140,12 +140,12 @@ class EncryptionManager:
         if state.key:
             self._core.write({"change": encode(state.change)}, state.unchanged())  # so that all masters report anew
             return False
-        if self._store.standing()["level"] < LEVEL:
+        if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
         # A master with other keys could neither get the first key, nor read the Secret that has the others.
         if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
-        return self._begin(state, self._first_key(), self._shared_keys(), Change(was_plain=True))
+        return self._begin_key_change(state, self._first_key(), self._shared_keys(), KeyChange(was_plain=True))
 
     def rotate(self) -> bool:
         """Begin to change the key. Returns False if another change is not finished. Raises Conflict."""
@@ -155,7 +155,9 @@ class EncryptionManager:
         if not state.change.finished:
             return False
         previous = self._key(state.key)
-        return self._begin(state, self._new_key(), [previous.secret], Change(was_plain=state.change.was_plain))
+        return self._begin_key_change(
+            state, self._new_key(), [previous.secret], KeyChange(was_plain=state.change.was_plain)
+        )
 
     def status(self) -> Object:
         state, counts = self._current_state(), self._core.census()
@@ -218,7 +220,7 @@ class EncryptionManager:
         self._core.add_key(key.secret)
         return key
 
-    def _begin(self, state: State, key: Key, others: list[bytes], change: Change) -> bool:
+    def _begin_key_change(self, state: State, key: Key, others: list[bytes], change: KeyChange) -> bool:
         records = {"keyring": self._core.keyring(key.secret, others), "change": encode(change)}
         return self._core.write(records, state.unchanged())
 
@@ -268,7 +270,7 @@ class EncryptionManager:
             report = replace(report, key=state.key)
             if state.rewritten and state.change.purge and report.purged != state.keyring:
                 report = self._purge(state, report)
-            report = replace(report, plain_copies=self._plain_copies(report.clean_since))
+            report = replace(report, plain_copies=self._unencrypted_copies(report.clean_since))
         except (KubeFileError, OSError) as error:
             report = replace(report, problem=str(error))
         try:
@@ -280,7 +282,7 @@ class EncryptionManager:
             self._core.write({f"masters/{self._name}": encode(report)}, {})
         return not state.change.finished or bool(report.problem), report.problem
 
-    def _purge(self, state: State, report: Report) -> Report:
+    def _purge(self, state: State, report: MasterProgress) -> MasterProgress:
         if self._stopped.wait(_GRACE_SECONDS):
             return report
         if not state.change.was_plain or report.clean_since:
@@ -291,17 +293,19 @@ class EncryptionManager:
             if not is_free:
                 return report
             self._store.purge(state.revision("rewritten"))
-            for path in self._find(_TEMPORARY_COPIES):
+            for path in self._glob_data_dir(_TEMPORARY_COPIES):
                 if path.is_dir():
                     shutil.rmtree(path)
                 else:
                     path.unlink(missing_ok=True)
             return replace(report, purged=state.keyring, clean_since=time.time())
 
-    def _plain_copies(self, before: float) -> list[str]:
-        return [str(path) for path in self._find(_KEPT_COPIES) if path.stat().st_mtime < before] if before else []
+    def _unencrypted_copies(self, before: float) -> list[str]:
+        return (
+            [str(path) for path in self._glob_data_dir(_KEPT_COPIES) if path.stat().st_mtime < before] if before else []
+        )
 
-    def _find(self, patterns: tuple[str, ...]) -> list[Path]:
+    def _glob_data_dir(self, patterns: tuple[str, ...]) -> list[Path]:
         return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
 
     def _step_as_leader(self, state: State) -> None:

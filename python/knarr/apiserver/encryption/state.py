@@ -23,7 +23,7 @@ from knarr import _core
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class KeyChange:
     """The progress of the latest key change."""
 
     purge: bool = True  # False while the cluster has the key that it was created with.
@@ -33,7 +33,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class MasterProgress:
     """One master's progress."""
 
     member: int = 0  # Distinguishes masters that had the same name.
@@ -51,10 +51,10 @@ class Master:
     responds: bool  # Only the leader knows this about other masters.
 
 
-Record = TypeVar("Record", Change, Report)
+Record = TypeVar("Record", KeyChange, MasterProgress)
 
 
-def encode(record: Change | Report) -> bytes:
+def encode(record: KeyChange | MasterProgress) -> bytes:
     return json.dumps(asdict(record)).encode()
 
 
@@ -70,7 +70,7 @@ class State:
     def __init__(self, records: Mapping[str, tuple[bytes, int]]) -> None:
         self._records = records
         self.key, self.handover = _core.Encryption.parse_keyring(self._value("keyring", b""))
-        self.change = decode(Change, self._value("change", b"{}"))
+        self.change = decode(KeyChange, self._value("change", b"{}"))
 
     def _value(self, name: str, default: bytes) -> bytes:
         return self._records[name][0] if name in self._records else default
@@ -91,13 +91,13 @@ class State:
     def rewritten(self) -> bool:
         return self._value("rewritten", b"") == self.keyring.encode()
 
-    def last_report(self, name: str) -> Report:
-        return decode(Report, self._value(f"masters/{name}", b"{}"))
+    def last_report(self, name: str) -> MasterProgress:
+        return decode(MasterProgress, self._value(f"masters/{name}", b"{}"))
 
-    def report(self, master: Master) -> Report:
+    def report(self, master: Master) -> MasterProgress:
         """A master's last report, unless that came from an earlier member with the same name."""
         last = self.last_report(master.name)
-        return last if last.member == master.member else Report(master.member, clean_since=last.clean_since)
+        return last if last.member == master.member else MasterProgress(master.member, clean_since=last.clean_since)
 
     def pending(self, master: Master) -> str:
         """What a master has not done yet; "" if nothing."""

@@ -16,7 +16,7 @@ from typing import Final
 from knarr.apiserver.log_search.cursor import Cursor
 from knarr.apiserver.log_search.merge import Merger, Tail
 from knarr.apiserver.log_search.nodes import Address, NodeList
-from knarr.apiserver.log_search.records import CAUGHT_UP, Item, Mark, NodeDecoder, NodeError, Notice, end
+from knarr.apiserver.log_search.records import CAUGHT_UP, Item, Mark, NodeDecoder, NodeError, Notice, encode_end_record
 from knarr.apiserver.streams import USER_WEIGHT_MAX
 from knarr.kits.tasks import Backoff
 from knarr.logs.query import LogQuery
@@ -52,7 +52,7 @@ class FanOut:
         """Run the search, and yield chunks of whole records."""
         left = self._query.limit
         try:
-            async with aclosing(self._items()) as items:
+            async with aclosing(self._merged_items()) as items:
                 while left != 0 and (item := await anext(items, None)) is not None:
                     if isinstance(item, list):
                         lines = item[:left]
@@ -62,15 +62,15 @@ class FanOut:
                         yield item.encode() if isinstance(item, Notice) else CAUGHT_UP
         finally:
             await asyncio.gather(*(source.aclose() for source in self._sources.values()))
-        yield end(partial=self._partial)
+        yield encode_end_record(partial=self._partial)
 
-    async def _items(self) -> Source:
-        self._sources = {node: self._source(node, self._node_query) for node in self._nodes.addresses}
+    async def _merged_items(self) -> Source:
+        self._sources = {node: self._node_items(node, self._node_query) for node in self._nodes.addresses}
         count = self._query.tail
         tail = Tail(count, TAIL_BYTES_MAX) if count is not None and len(self._sources) > 1 else None
         merger = Merger(self._sources)
-        while starved := merger.starved():
-            for node, item in await self._next_of(starved):
+        while starved := merger.nodes_needing_input():
+            for node, item in await self._next_from_each(starved):
                 if isinstance(item, list):
                     merger.add(node, item)
                 elif isinstance(item, Notice):
@@ -91,11 +91,11 @@ class FanOut:
             tail.lines.clear()
         if self._query.follow:
             yield Mark.CAUGHT_UP
-            async with aclosing(self._live()) as live:
+            async with aclosing(self._live_items()) as live:
                 async for item in live:
                     yield item
 
-    async def _next_of(self, nodes: Iterable[str]) -> list[tuple[str, Item | None]]:
+    async def _next_from_each(self, nodes: Iterable[str]) -> list[tuple[str, Item | None]]:
         async with asyncio.TaskGroup() as group:
             tasks = {node: group.create_task(self._next(node)) for node in nodes}
         return [(node, task.result()) for node, task in tasks.items()]
@@ -103,7 +103,7 @@ class FanOut:
     async def _next(self, node: str) -> Item | None:
         return await anext(self._sources[node], None)
 
-    async def _live(self) -> Source:
+    async def _live_items(self) -> Source:
         waiting = {asyncio.create_task(self._next(node)): node for node in self._sources}
         has_too_many_nodes = False
         try:
@@ -112,7 +112,7 @@ class FanOut:
                 joined = sorted(self._nodes.addresses.keys() - self._sources.keys())
                 room = NODES_MAX - len(self._sources)
                 for node in joined[:room]:
-                    self._sources[node] = self._source(node, None)
+                    self._sources[node] = self._node_items(node, None)
                     waiting[asyncio.create_task(self._next(node))] = node
                 if len(joined) > room and not has_too_many_nodes:
                     self._partial = has_too_many_nodes = True
@@ -134,7 +134,7 @@ class FanOut:
                 task.cancel()
             await asyncio.gather(*waiting, return_exceptions=True)
 
-    async def _source(self, node: str, query: LogQuery | None) -> Source:
+    async def _node_items(self, node: str, query: LogQuery | None) -> Source:
         """A node's items, with a mark after its stored lines. With follow, it reconnects until the node is deleted.
 
         query None: continue at the node's cursor.

@@ -15,7 +15,7 @@ class Merger:
     def __init__(self, nodes: Iterable[str]) -> None:
         self._batches: dict[str, list[bytes]] = {node: [] for node in nodes}
 
-    def starved(self) -> list[str]:
+    def nodes_needing_input(self) -> list[str]:
         """The nodes that need `add` or `finish`. After `take`, it is empty only if all nodes have finished."""
         return [node for node, lines in self._batches.items() if not lines]
 

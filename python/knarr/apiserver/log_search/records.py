@@ -60,7 +60,7 @@ Item = list[bytes] | Notice | Mark
 """A list has encoded lines without their newline, and is never empty."""
 
 
-def end(*, partial: bool) -> bytes:
+def encode_end_record(*, partial: bool) -> bytes:
     return _encode({"end": True, "partial": partial})
 
 
@@ -103,9 +103,9 @@ class NodeDecoder:
             if source in checked:
                 lines.append(text)
                 continue
-            record = _parse(text)
+            record = _parse_record(text)
             if self._is_line(text, record):
-                if source and "time" not in _parse(b'{"message":""%b}' % source):
+                if source and "time" not in _parse_record(b'{"message":""%b}' % source):
                     checked.add(source)
                 if self._is_new is None or self._is_new(record):
                     lines.append(text)
@@ -155,7 +155,7 @@ def _source_fields(text: bytes) -> bytes:
         return b""
 
 
-def _parse(text: bytes) -> Record:
+def _parse_record(text: bytes) -> Record:
     """Parse a JSON object. Any other text gives an empty record."""
     try:
         record = _DECODER.decode(text.decode())

@@ -17,7 +17,7 @@ from typing import Final
 import aiohttp
 
 from knarr._core import VictoriaLogsQuery
-from knarr.apiserver.log_search.records import CAUGHT_UP, Notice, end
+from knarr.apiserver.log_search.records import CAUGHT_UP, Notice, encode_end_record
 from knarr.kits.text.timestamps import format_nanoseconds
 from knarr.logs.credentials import CredentialsError
 from knarr.logs.http import describe_failure, open_session
@@ -66,7 +66,7 @@ async def search(store: LogEndpoint, query: LogQuery) -> AsyncGenerator[bytes, N
     except (StoreError, CredentialsError) as error:
         partial = True
         yield _unavailable_notice(error)
-    yield end(partial=partial)
+    yield encode_end_record(partial=partial)
 
 
 def _unavailable_notice(error: Exception) -> bytes:
@@ -93,15 +93,15 @@ class _Client:
         while start < stop:
             low, high = (max(start, stop - span), stop) if backwards else (start, min(stop, start + span))
             selection = f"{among} {_time_filter(low, high)}"
-            rows, fill = await self._page(selection, size)
+            rows, fill = await self._fetch_page(selection, size)
             if fill >= 1:
-                rows, fill = await self._page(f"{selection} | sort by (_time){' desc' * backwards}", size)
+                rows, fill = await self._fetch_page(f"{selection} | sort by (_time){' desc' * backwards}", size)
             if fill >= 1:
                 # More rows may have the time of the last one. Those go into the next page, or fill one of their own.
                 first, last = rows[0][0], rows[-1][0]
                 if first == last:
                     low, high = last, last + 1
-                    rows, _ = await self._rows(f"{among} {_time_filter(low, high)}", math.inf)
+                    rows, _ = await self._fetch_rows(f"{among} {_time_filter(low, high)}", math.inf)
                 else:
                     low, high = (last + 1, high) if backwards else (low, last)
                     rows = [row for row in rows if row[0] != last]
@@ -115,7 +115,7 @@ class _Client:
     async def batches(self, sent_since: int, start: int, stop: int) -> Batches:
         text = f"knarr.sent:>={sent_since // 1000} {_time_filter(start, stop)} | stats by (knarr.sent) count() rows"
         found: Batches = {}
-        async with aclosing(self._response(text)) as chunks:
+        async with aclosing(self._stream_query(text)) as chunks:
             async for chunk in chunks:
                 try:
                     found |= {int(row["knarr.sent"]): int(row["rows"]) for row in map(json.loads, chunk.splitlines())}
@@ -123,15 +123,15 @@ class _Client:
                     raise StoreError("its response was cut off or invalid") from None
         return found
 
-    async def _page(self, text: str, size: int) -> tuple[list[Row], float]:
+    async def _fetch_page(self, text: str, size: int) -> tuple[list[Row], float]:
         """The rows, and how full the page is as a fraction. At 1 or more, rows may be missing."""
-        rows, read = await self._rows(f"{text} | limit {size}", PAGE_BYTES_MAX)
+        rows, read = await self._fetch_rows(f"{text} | limit {size}", PAGE_BYTES_MAX)
         return rows, max(len(rows) / size, read / PAGE_BYTES_MAX)
 
-    async def _rows(self, text: str, bytes_max: float) -> tuple[list[Row], int]:
+    async def _fetch_rows(self, text: str, bytes_max: float) -> tuple[list[Row], int]:
         """The rows, and the bytes that were read."""
         rows, size = [], 0
-        async with aclosing(self._response(f"{text} | fields {self._query.fields}")) as chunks:
+        async with aclosing(self._stream_query(f"{text} | fields {self._query.fields}")) as chunks:
             async for chunk in chunks:
                 try:
                     for more in self._query.decode_in_steps(chunk):
@@ -144,7 +144,7 @@ class _Client:
                     break
         return rows, size
 
-    async def _response(self, text: str) -> AsyncGenerator[bytes, None]:
+    async def _stream_query(self, text: str) -> AsyncGenerator[bytes, None]:
         """Chunks of whole rows."""
         form = {"query": f"{self._query.logsql} {text}", "allow_partial_response": "0"}
         try:
@@ -178,9 +178,9 @@ class _Search:
         """Lines, and encoded records of other kinds."""
         polled = time.time_ns()
         known = await self._batches(polled) if self._query.follow else {}
-        async with aclosing(self._stored(*self._range(0))) as pages:
+        async with aclosing(self._stored_pages(*self._time_range(0))) as pages:
             async for page in pages:
-                yield self._not_shown(page) if self._query.follow else page
+                yield self._deduplicate(page) if self._query.follow else page
         if not self._query.follow:
             return
         yield CAUGHT_UP
@@ -196,24 +196,26 @@ class _Search:
                 for index in range(0, len(changed), _BATCHES_PER_QUERY):
                     some = changed[index : index + _BATCHES_PER_QUERY]
                     among = f"knarr.sent:>={some[0]} knarr.sent:in({','.join(map(str, some))})"
-                    async with aclosing(self._client.pages(*self._range(polled - _LATENESS_MAX), among=among)) as pages:
+                    async with aclosing(
+                        self._client.pages(*self._time_range(polled - _LATENESS_MAX), among=among)
+                    ) as pages:
                         async for page in pages:
-                            yield self._not_shown(page)
+                            yield self._deduplicate(page)
                 polled, known = now, batches
             except StoreError as error:
                 if not failing:
                     failing = True
                     yield _unavailable_notice(error)
 
-    def _range(self, earliest: int) -> tuple[int, int]:
+    def _time_range(self, earliest: int) -> tuple[int, int]:
         latest, until = time.time_ns() + _CLOCK_SKEW_MAX, self._query.until
         return min(max(self._query.since or 0, earliest), latest), latest if until is None else min(until, latest)
 
     async def _batches(self, polled: int) -> Batches:
-        start, stop = self._range(polled - _LATENESS_MAX)
+        start, stop = self._time_range(polled - _LATENESS_MAX)
         return await self._client.batches(polled - _CLOCK_SKEW_MAX, start, stop) if start < stop else {}
 
-    async def _stored(self, start: int, stop: int) -> AsyncGenerator[list[Row], None]:
+    async def _stored_pages(self, start: int, stop: int) -> AsyncGenerator[list[Row], None]:
         count, limit = self._query.tail, self._query.limit
         first: Row | None = None
         if count is not None:
@@ -234,7 +236,7 @@ class _Search:
             async for page in pages:
                 yield page if first is None else [row for row in page if row[:3] >= first[:3]]
 
-    def _not_shown(self, rows: Iterable[Row]) -> list[Row]:
+    def _deduplicate(self, rows: Iterable[Row]) -> list[Row]:
         newer, older = self._shown
         fresh = [row for row in rows if (key := hash(row[:3])) not in newer and key not in older]
         newer.update(hash(row[:3]) for row in fresh)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final
 
-from knarr.apiserver.openapi.type_tables import table
+from knarr.apiserver.openapi.type_tables import load_type_table
 from knarr.kits.objects import Object
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -21,7 +21,7 @@ _EMBEDDED: Final = "x-kubernetes-embedded-resource"
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 
 
-def name(kind: Mapping[str, Any]) -> str:
+def schema_name(kind: Mapping[str, Any]) -> str:
     """The name of a kind's schema, such as `com.example.stable.v1.CronTab`."""
     group = ".".join(reversed(kind["group"].split(".")))
     return f"{group}.{kind['version']}.{kind['kind']}"
@@ -32,13 +32,13 @@ def list_kind(kind: Mapping[str, Any]) -> str:
 
 
 def list_name(kind: Mapping[str, Any]) -> str:
-    return name({**kind, "kind": list_kind(kind)})
+    return schema_name({**kind, "kind": list_kind(kind)})
 
 
 @cache
 def _descriptions() -> Object:
     """The descriptions of the fields that every object has."""
-    docs = table("descriptions")
+    docs = load_type_table("descriptions")
     fields = {
         field: docs[f"{META}PartialObjectMetadata"]["f"][field]["d"] for field in ("apiVersion", "kind", "metadata")
     }
@@ -74,14 +74,14 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         # Publish no properties, because kubectl would reject every field that is not listed.
         one: Object = {"type": "object"}
     else:
-        one = _convert(version, schema)
-        _embed(version, prefix, one)
+        one = _convert_schema(version, schema)
+        _add_embedded_metadata(version, prefix, one)
         one["properties"] = one.get("properties", {}) | _common_properties(version, prefix)
     doc = (
         f"List of {kind['plural']}. More info: "
         "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md"
     )
-    items = {"description": doc, "type": "array", "items": {"$ref": prefix + name(kind)}}
+    items = {"description": doc, "type": "array", "items": {"$ref": prefix + schema_name(kind)}}
     metadata = _ref(version, prefix, "ListMeta", _descriptions()["list"])
     many: Object = {
         "description": f"{list_kind(kind)} is a list of {kind['kind']}",
@@ -89,14 +89,14 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         "required": ["items"],
         "properties": _common_properties(version, prefix) | {"items": items, "metadata": metadata},
     }
-    return {name(kind): one | named(kind["kind"]), list_name(kind): many | named(list_kind(kind))}
+    return {schema_name(kind): one | named(kind["kind"]), list_name(kind): many | named(list_kind(kind))}
 
 
 def _is_hidden(selectable: Mapping[str, Any]) -> bool:
     return bool(selectable.get("hidden")) or str(selectable["field"]).startswith("metadata.")
 
 
-def _convert(version: int, schema: Object) -> Object:
+def _convert_schema(version: int, schema: Object) -> Object:
     """Convert a schema and its subschemas to the published form."""
     out = {key: value for key, value in schema.items() if key not in _OMITTED_KEYS}
     if schema.get("x-kubernetes-int-or-string") and version == 3:
@@ -106,16 +106,16 @@ def _convert(version: int, schema: Object) -> Object:
         elif _INT_OR_STRING not in (schema.get("anyOf"), first.get("anyOf")):
             out["allOf"] = [{"anyOf": _INT_OR_STRING}, *schema.get("allOf", [])]
     if version == 2:
-        _simplify(out)
+        _simplify_for_v2(out)
     if "properties" in out:
-        out["properties"] = {key: _convert(version, inner) for key, inner in out["properties"].items()}
+        out["properties"] = {key: _convert_schema(version, inner) for key, inner in out["properties"].items()}
     for key in ("items", "additionalProperties"):
         if isinstance(out.get(key), dict):
-            out[key] = _convert(version, out[key])
+            out[key] = _convert_schema(version, out[key])
     return out
 
 
-def _simplify(schema: Object) -> None:
+def _simplify_for_v2(schema: Object) -> None:
     for key in _COMBINATORS:
         schema.pop(key, None)
     required = schema.get("required", [])
@@ -139,12 +139,12 @@ def _simplify(schema: Object) -> None:
         schema.pop("required", None)
 
 
-def _embed(version: int, prefix: str, schema: Object) -> None:
+def _add_embedded_metadata(version: int, prefix: str, schema: Object) -> None:
     """Add type and metadata to the schemas of embedded objects."""
     inner = [*schema.get("properties", {}).values(), schema.get("items"), schema.get("additionalProperties")]
     for each in inner:
         if isinstance(each, dict):
-            _embed(version, prefix, each)
+            _add_embedded_metadata(version, prefix, each)
     if schema.get(_EMBEDDED) and not (version == 2 and schema.get(_PRESERVE)):
         schema["properties"] = schema.get("properties", {}) | _common_properties(version, prefix)
         required = schema.get("required", [])

@@ -18,7 +18,7 @@ from typing import Any
 from knarr.apiserver.discovery import GroupVersion, group_version
 from knarr.apiserver.openapi import custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
-from knarr.apiserver.openapi.type_tables import table
+from knarr.apiserver.openapi.type_tables import load_type_table
 from knarr.kits.objects import Object
 
 Kind = Mapping[str, Any]
@@ -262,7 +262,7 @@ class BuiltInDocuments:
 
     @cached_property
     def v3(self) -> dict[str, bytes]:
-        made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
+        made = Schemas(3, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
         out = {}
         for path, kinds in group_versions(self.kinds).items():
             document = {
@@ -277,11 +277,11 @@ class BuiltInDocuments:
     @cached_property
     def shared(self) -> Object:
         """The v3 schemas that the operations of custom kinds need."""
-        made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
+        made = Schemas(3, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
         return made.schemas(COMMON_TYPES)
 
     def swagger(self) -> Object:
-        made = Schemas(2, self.kinds, table("types")["types"], table("descriptions"))
+        made = Schemas(2, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
         return {
             "paths": openapi_paths.paths(2, self.kinds, made.by_name),
             "definitions": made.schemas(root_types(self.kinds)),
@@ -310,7 +310,7 @@ class CustomDocuments:
         made: dict[str, Object] = {}
         for kind in self.kinds:
             made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
-        named = [{**kind, "type": custom_schemas.name(kind)} for kind in self.kinds]
+        named = [{**kind, "type": custom_schemas.schema_name(kind)} for kind in self.kinds]
         known = made.keys() | COMMON_TYPES
         return {"paths": openapi_paths.paths(version, named, dict.fromkeys(known)), "definitions": made}
 

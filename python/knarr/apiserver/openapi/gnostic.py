@@ -19,7 +19,7 @@ CONTENT_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
 Encode = Callable[[Any], bytes]
 
 
-def varint(number: int) -> bytes:
+def encode_varint(number: int) -> bytes:
     out = bytearray()
     while number > 0x7F:
         out.append(number & 0x7F | 0x80)
@@ -28,20 +28,20 @@ def varint(number: int) -> bytes:
     return bytes(out)
 
 
-def delimited(field: int, payload: bytes) -> bytes:
-    return varint(field << 3 | 2) + varint(len(payload)) + payload
+def encode_delimited(field: int, payload: bytes) -> bytes:
+    return encode_varint(field << 3 | 2) + encode_varint(len(payload)) + payload
 
 
-def text(field: int, value: str) -> bytes:
-    return delimited(field, value.encode())
+def encode_string(field: int, value: str) -> bytes:
+    return encode_delimited(field, value.encode())
 
 
-def _any(value: Any) -> bytes:
-    return text(2, json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n")
+def _encode_any(value: Any) -> bytes:
+    return encode_string(2, json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n")
 
 
 def _named_value(name: str, value: bytes) -> bytes:
-    return text(1, name) + delimited(2, value)
+    return encode_string(1, name) + encode_delimited(2, value)
 
 
 # Messages by name: JSON key -> (field number, form). A form is `string`, `bool`, `int`, `double`, `any`, the name of a
@@ -142,81 +142,91 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
 }
 
 
-def _parameter(value: Any) -> bytes:
+def _encode_parameter(value: Any) -> bytes:
     """ParametersItem > Parameter > one of the three kinds of parameters."""
     where = value["in"]
     if where == "body":
-        parameter = delimited(1, message("BodyParameter", value))
+        parameter = encode_delimited(1, encode_message("BodyParameter", value))
     elif where == "query":
-        parameter = delimited(2, delimited(3, message("QueryParameter", value)))
+        parameter = encode_delimited(2, encode_delimited(3, encode_message("QueryParameter", value)))
     elif where == "path":
-        parameter = delimited(2, delimited(4, message("PathParameter", value)))
+        parameter = encode_delimited(2, encode_delimited(4, encode_message("PathParameter", value)))
     else:
         raise ValueError(f"a parameter in {where!r}")
-    return delimited(1, parameter)
+    return encode_delimited(1, parameter)
 
 
-def _responses(value: Any) -> bytes:
-    return b"".join(delimited(1, _named_value(code, delimited(1, message("Response", r)))) for code, r in value.items())
+def _encode_responses(value: Any) -> bytes:
+    return b"".join(
+        encode_delimited(1, _named_value(code, encode_delimited(1, encode_message("Response", r))))
+        for code, r in value.items()
+    )
 
 
-def _requirement(value: Any) -> bytes:
-    return b"".join(delimited(1, _named_value(n, b"".join(text(1, s) for s in scopes))) for n, scopes in value.items())
+def _encode_security_requirement(value: Any) -> bytes:
+    return b"".join(
+        encode_delimited(1, _named_value(n, b"".join(encode_string(1, s) for s in scopes)))
+        for n, scopes in value.items()
+    )
 
 
 CUSTOM_ENCODERS: Mapping[str, Encode] = {
-    "any": _any,
-    "Parameter": _parameter,
-    "Responses": _responses,
-    "SecurityRequirement": _requirement,
+    "any": _encode_any,
+    "Parameter": _encode_parameter,
+    "Responses": _encode_responses,
+    "SecurityRequirement": _encode_security_requirement,
     "Paths": lambda value: b"".join(
-        delimited(2, _named_value(path, message("PathItem", item))) for path, item in value.items()
+        encode_delimited(2, _named_value(path, encode_message("PathItem", item))) for path, item in value.items()
     ),
-    "Security": lambda value: delimited(2, message("ApiKey", value)),
-    "SchemaItem": lambda value: delimited(1, message("Schema", value)),
+    "Security": lambda value: encode_delimited(2, encode_message("ApiKey", value)),
+    "SchemaItem": lambda value: encode_delimited(1, encode_message("Schema", value)),
     "AdditionalProperties": lambda value: (
-        varint(2 << 3) + varint(int(value)) if isinstance(value, bool) else delimited(1, message("Schema", value))
+        encode_varint(2 << 3) + encode_varint(int(value))
+        if isinstance(value, bool)
+        else encode_delimited(1, encode_message("Schema", value))
     ),
-    "Type": lambda value: text(1, value),
-    "Items": lambda value: delimited(1, message("Schema", value)),
+    "Type": lambda value: encode_string(1, value),
+    "Items": lambda value: encode_delimited(1, encode_message("Schema", value)),
 }
 
 
-def _field(number: int, form: str, value: Any) -> bytes:
+def _encode_field(number: int, form: str, value: Any) -> bytes:
     if form == "string":
-        return text(number, value)
+        return encode_string(number, value)
     if form == "bool":
-        return varint(number << 3) + b"\x01" if value else b""
+        return encode_varint(number << 3) + b"\x01" if value else b""
     if form == "int":
-        return varint(number << 3) + varint(value)
+        return encode_varint(number << 3) + encode_varint(value)
     if form == "double":
-        return varint(number << 3 | 1) + struct.pack("<d", value)
+        return encode_varint(number << 3 | 1) + struct.pack("<d", value)
     if form.startswith("map:"):
         inner = form.removeprefix("map:")
-        encode = CUSTOM_ENCODERS.get(inner) or (lambda v: message(inner, v))
-        return delimited(number, b"".join(delimited(1, _named_value(name, encode(v))) for name, v in value.items()))
-    encode = CUSTOM_ENCODERS.get(form) or (lambda v: message(form, v))
-    return delimited(number, encode(value))
+        encode = CUSTOM_ENCODERS.get(inner) or (lambda v: encode_message(inner, v))
+        return encode_delimited(
+            number, b"".join(encode_delimited(1, _named_value(name, encode(v))) for name, v in value.items())
+        )
+    encode = CUSTOM_ENCODERS.get(form) or (lambda v: encode_message(form, v))
+    return encode_delimited(number, encode(value))
 
 
-def message(name: str, value: Mapping[str, Any]) -> bytes:
+def encode_message(name: str, value: Mapping[str, Any]) -> bytes:
     """One message. Raises ValueError for a key that is not in the table, so that nothing is omitted silently."""
     fields = MESSAGES[name]
     out = []
     for key, part in value.items():
         if key.startswith("x-"):
-            out.append(delimited(fields["x"][0], _named_value(key, _any(part))))
+            out.append(encode_delimited(fields["x"][0], _named_value(key, _encode_any(part))))
             continue
         if key not in fields:
             raise ValueError(f"{name} has no field {key!r}")
         number, form = fields[key]
         if isinstance(part, list) and form != "map:Schema" and key not in ("default", "example"):
-            out += [_field(number, form, one) for one in part]
+            out += [_encode_field(number, form, one) for one in part]
         else:
-            out.append(_field(number, form, part))
+            out.append(_encode_field(number, form, part))
     return b"".join(out)
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
     """A swagger document as gnostic protobuf."""
-    return message("Document", document)
+    return encode_message("Document", document)

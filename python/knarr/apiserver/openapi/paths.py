@@ -79,7 +79,7 @@ def body_type(kind: Kind, sub: Mapping[str, Any]) -> str:
     return f"io.k8s.api.{group.split('.')[0]}.{version}.{sub['kind']}"
 
 
-def _camel(text: str) -> str:
+def _camel_case(text: str) -> str:
     return "".join(part[:1].upper() + part[1:] for part in text.replace("-", ".").split("."))
 
 
@@ -165,7 +165,9 @@ def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Obje
 def _add_kind_paths(writer: OperationBuilder, kind: Kind, out: Object) -> None:
     group, version, name = kind["group"], kind["version"], kind["kind"]
     root = f"/apis/{group_version(group, version)}" if group else f"/api/{version}"
-    family = _camel((group or "core").removesuffix(".k8s.io").removesuffix(".authorization")) + _camel(version)
+    family = _camel_case((group or "core").removesuffix(".k8s.io").removesuffix(".authorization")) + _camel_case(
+        version
+    )
     scope = "Namespaced" if kind["namespaced"] else ""
     gvk = {"group": group, "version": version, "kind": name}
     of = str(kind["type"])
@@ -237,7 +239,7 @@ def _subresource_operations(
         "version": (sub.get("version") or kind["version"]) if own else kind["version"],
         "kind": sub["kind"] if own else name,
     }
-    word = f"{scope}{name}{_camel(sub['name'])}"
+    word = f"{scope}{name}{_camel_case(sub['name'])}"
     of_what = f"{sub['name']} of the specified {name}"
     stored = {"200": "OK", "201": "Created"}
     out: Object = {}

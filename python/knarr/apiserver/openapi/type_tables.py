@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.package_files import package_file
 
 
-def table(name: str) -> Any:
+def load_type_table(name: str) -> Any:
     """A committed table: `types` or `descriptions`."""
     packed = package_file(f"api/_tables/{name}.json.zz").read_bytes()
     return json.loads(zlib.decompress(packed))

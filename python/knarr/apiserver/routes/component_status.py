@@ -35,7 +35,9 @@ def list_statuses(server: RouteContext, request: Request) -> Response:
         ]
     except ValueError as error:
         raise StatusError.bad_request(str(error)) from None
-    return _respond(request, {"kind": "ComponentStatusList", "apiVersion": "v1", "metadata": {}, "items": items}, items)
+    return _respond_with_warning(
+        request, {"kind": "ComponentStatusList", "apiVersion": "v1", "metadata": {}, "items": items}, items
+    )
 
 
 def get_status(server: RouteContext, request: Request) -> Response:
@@ -43,7 +45,7 @@ def get_status(server: RouteContext, request: Request) -> Response:
     found = _statuses(server).get(request.params["name"])
     if found is None:
         raise StatusError.not_found("", "componentstatus", request.params["name"])
-    return _respond(request, {"kind": "ComponentStatus", "apiVersion": "v1"} | found, [found])
+    return _respond_with_warning(request, {"kind": "ComponentStatus", "apiVersion": "v1"} | found, [found])
 
 
 def _statuses(server: RouteContext) -> dict[str, Object]:
@@ -62,12 +64,12 @@ def _statuses(server: RouteContext) -> dict[str, Object]:
     }
 
 
-def _respond(request: Request, document: Object, items: list[Object]) -> Response:
-    response = answer(request, _table(items), protobuf=False) if wants_table(request) else answer(request, document)
+def _respond_with_warning(request: Request, document: Object, items: list[Object]) -> Response:
+    response = answer(request, _to_table(items), protobuf=False) if wants_table(request) else answer(request, document)
     return replace(response, headers={"warning": _WARNING})
 
 
-def _table(items: list[Object]) -> Object:
+def _to_table(items: list[Object]) -> Object:
     columns = [
         {"name": name, "type": "string", "format": "name" if name == "Name" else "", "description": text, "priority": 0}
         for name, text in _COLUMNS.items()

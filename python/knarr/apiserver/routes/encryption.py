@@ -20,7 +20,7 @@ PATH = "/knarr/v1/encryption"
 
 
 @contextmanager
-def manager(server: RouteContext) -> Iterator[EncryptionManager]:
+def encryption_manager(server: RouteContext) -> Iterator[EncryptionManager]:
     """The server's manager, whose errors become StatusError."""
     if server.encryption is None:
         raise StatusError.unavailable("this server has no directory")
@@ -34,25 +34,25 @@ def manager(server: RouteContext) -> Iterator[EncryptionManager]:
 
 def status(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/encryption"""
-    with manager(server) as encryption:
+    with encryption_manager(server) as encryption:
         return answer(request, encryption.status(), protobuf=False)
 
 
 def enable(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/enable"""
-    with manager(server) as encryption:
+    with encryption_manager(server) as encryption:
         return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
 
 
 def rotate(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/rotate"""
-    with manager(server) as encryption:
+    with encryption_manager(server) as encryption:
         return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
 
 
 def keys_for_new_master(server: RouteContext) -> Object:
     """The encryption fields of the response to a joining master."""
-    with manager(server) as encryption:
+    with encryption_manager(server) as encryption:
         return {"encryptionKeys": encryption.keys_for_new_master()}
 
 

@@ -57,22 +57,22 @@ def join(server: RouteContext, request: Request) -> Response:
     if body.get("settingsOnly"):
         for_masters = {"security": dict(server.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
         return answer(request, {"settings": dict(server.settings), **for_masters})
-    name, address = required_string(body, "name"), host_address(server, required_string(body, "address"))
+    name, address = required_string(body, "name"), validate_host_address(server, required_string(body, "address"))
     check_name(server, name, address)
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
     if member is not None and requires_raft_ca(server) and not body.get("raftCA"):
-        raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
+        raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
     if member is not None and body.get("security", {}) != server.security_fingerprints:
         keys = ", ".join(server.security_fingerprints) or "none"
-        raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
+        raise invalid_error(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     require_reachable(address)
     response: Object = {"settings": dict(server.settings), "masters": master_addresses(server), "group": server.group}
     if member is None:
         public_keys = requested_keys(server, name, address, body)
         claim_name(server, name, address, may_replace=False)
-        joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
+        joined = hosts.register_host(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
         response["certificates"] = sign_certificates(server, name, address, public_keys, joined)
         response["authorities"] = (pki_dir(server) / "ca.crt").read_text()
         return answer(request, response)
@@ -103,7 +103,7 @@ def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str
     """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
     folder, files = pki_dir(server), {}
     if body.get("raftCA"):  # the certificates of an older version do not say when it joined
-        joined = hosts.admit(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
+        joined = hosts.register_host(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
         files["joined"] = f"{name}:{joined}"
     # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
@@ -120,7 +120,7 @@ def renew(server: RouteContext, request: Request) -> Response:
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    address = host_address(server, required_string(body, "address"))
+    address = validate_host_address(server, required_string(body, "address"))
     node = node_of(server, name)
     if node is None:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
@@ -167,34 +167,34 @@ def required_string(body: Object, field: str) -> str:
     return value
 
 
-def invalid(message: str) -> StatusError:
+def invalid_error(message: str) -> StatusError:
     return StatusError(message, code=422, reason="Invalid")
 
 
-def host_address(server: RouteContext, given: str) -> str:
+def validate_host_address(server: RouteContext, given: str) -> str:
     """The address in canonical form. It goes into a serving certificate, so it must not be a name, or the address of a
     Service or pod. Raises StatusError."""
     try:
         address = ipaddress.ip_address(given)
     except ValueError:
-        raise invalid(f"{given!r} is not an IP address") from None
+        raise invalid_error(f"{given!r} is not an IP address") from None
     if address.is_unspecified or address.is_multicast or getattr(address, "ipv4_mapped", None) or "%" in given:
-        raise invalid(f"{given} is not the address of a host")
+        raise invalid_error(f"{given} is not the address of a host")
     for field in ("service_cidr", "cluster_cidr"):
         if field in server.settings and address in ipaddress.ip_network(server.settings[field]):
-            raise invalid(f"{address} is in the cluster's own range {server.settings[field]}")
+            raise invalid_error(f"{address} is in the cluster's own range {server.settings[field]}")
     for added in added_ranges(server.local.request("get", "", "v1", "namespaces", name=NAMESPACE)):
         if address in added:
-            raise invalid(f"{address} is in the cluster's own range {added}")
+            raise invalid_error(f"{address} is in the cluster's own range {added}")
     return str(address)
 
 
 def check_name(server: RouteContext, name: str, address: str) -> None:
     """The name goes into a serving certificate, so it must not impersonate anything. Raises StatusError."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
-        raise invalid(f"{name!r} is not a node name")
+        raise invalid_error(f"{name!r} is not a node name")
     if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
-        raise invalid(f"the node name {name} is the address of another host")
+        raise invalid_error(f"the node name {name} is the address of another host")
     domain = server.settings.get("cluster_domain", "cluster.local")
     if name.endswith((".svc", f".svc.{domain}", f".pod.{domain}")):
         raise Conflict(f"{name} belongs to a master, a Service or a pod")
@@ -218,7 +218,7 @@ def requested_keys(server: RouteContext, name: str, address: str, body: Object) 
 
     pki_dir(server)
     requests = body.get("requests")
-    files = sorted(leaf.file for leaf in node_leaves(name, address))
+    files = sorted(leaf.file for leaf in node_certificate_specs(name, address))
     if not isinstance(requests, dict) or sorted(requests) != files:
         raise StatusError.bad_request(f"requests must be {', '.join(files)}")
     # Add the members' names and addresses, because this master's certificate contains only its own.
@@ -244,7 +244,10 @@ def sign_certificates(
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise StatusError.internal("the certificate authority's key is not an ECDSA key")
-    authority, leaves = authority_of((folder / "ca.crt").read_text(), key), node_leaves(name, address, joined)
+    authority, leaves = (
+        authority_of((folder / "ca.crt").read_text(), key),
+        node_certificate_specs(name, address, joined),
+    )
     return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
 
 
@@ -277,15 +280,15 @@ def pki_dir(server: RouteContext) -> Path:
     return Path(server.pki_dir)
 
 
-def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
+def node_certificate_specs(name: str, address: str, joined: int = 0) -> list[Any]:
     """The contents of a node's certificates: for its agent, its server and its service proxy."""
-    from knarr.kits.crypto.certificates import Leaf
+    from knarr.kits.crypto.certificates import CertificateSpec
 
     user, host = f"{NODE_PREFIX}{name}", f"{name}:{joined}"
     return [
-        Leaf("agent", user, "system:nodes", host=host),
-        Leaf("kubelet", user, "system:nodes", (name, address), host=host),
-        Leaf("proxy", "system:kube-proxy", host=host),
+        CertificateSpec("agent", user, "system:nodes", host=host),
+        CertificateSpec("kubelet", user, "system:nodes", (name, address), host=host),
+        CertificateSpec("proxy", "system:kube-proxy", host=host),
     ]
 
 

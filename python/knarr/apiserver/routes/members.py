@@ -72,11 +72,11 @@ def remove(server: RouteContext, request: Request) -> Response:
     except RuntimeError as cause:
         raise StatusError.unavailable(str(cause)) from None
     if revokes and not is_this_member(server, found):
-        revoke(server, name)
+        revoke_with_retry(server, name)
     return answer(request, found)
 
 
-def revoke(server: RouteContext, name: str) -> None:
+def revoke_with_retry(server: RouteContext, name: str) -> None:
     """Revoke a removed member's credentials. It may have led, so retry during the election. Raises StatusError."""
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:

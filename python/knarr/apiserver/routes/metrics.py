@@ -29,7 +29,7 @@ _NODES_READ_SINGLY_MAX: Final = 1000
 
 def list_nodes(server: RouteContext, request: Request) -> Response:
     """GET .../nodes"""
-    listed = server.local.request("list", "", "v1", "nodes", query=_selection(request))["items"]
+    listed = server.local.request("list", "", "v1", "nodes", query=_selector_params(request))["items"]
     return _list_response(request, "NodeMetricsList", _node_metrics(server, listed))
 
 
@@ -43,7 +43,7 @@ def get_node(server: RouteContext, request: Request) -> Response:
 def list_pods(server: RouteContext, request: Request) -> Response:
     """GET .../pods, for all namespaces or one"""
     namespace = request.params.get("namespace", "")
-    listed = list(list_running(server.local, namespace, _selection(request)))
+    listed = list(list_running(server.local, namespace, _selector_params(request)))
     return _list_response(request, "PodMetricsList", _pod_metrics(server, listed))
 
 
@@ -54,7 +54,7 @@ def get_pod(server: RouteContext, request: Request) -> Response:
     return _object_response(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
 
 
-def _selection(request: Request) -> dict[str, str]:
+def _selector_params(request: Request) -> dict[str, str]:
     return {key: request.query[key] for key in _SELECTOR_PARAMETERS if request.query.get(key)}
 
 
@@ -70,9 +70,9 @@ def _node_metrics(server: RouteContext, listed: list[Object]) -> Iterator[Object
         name = each["metadata"]["name"]
         if name in spent:
             total = ResourceUsage(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
-            yield _common_fields(each["metadata"]) | {"usage": _usage(total)}
+            yield _common_fields(each["metadata"]) | {"usage": _format_usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _common_fields(each["metadata"], used[name].window()) | {"usage": _usage(use)}
+            yield _common_fields(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}
 
 
 def _pod_metrics(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
@@ -83,7 +83,9 @@ def _pod_metrics(server: RouteContext, listed: list[RunningPod]) -> Iterator[Obj
         if on is None or not each.containers:
             continue
         if is_hollow(on):
-            containers = [{"name": name, "usage": _usage(hollow_usage(each.annotations))} for name in each.containers]
+            containers = [
+                {"name": name, "usage": _format_usage(hollow_usage(each.annotations))} for name in each.containers
+            ]
             yield _common_fields(_metadata(each)) | {"containers": containers}
         elif (figures := used.get(on["metadata"]["name"])) and (found := _real_pod_metrics(each, figures)):
             yield found
@@ -102,7 +104,7 @@ def _real_pod_metrics(pod: RunningPod, figures: NodeUsage) -> Object | None:
     keys = [(pod.namespace, pod.name, name) for name in pod.containers]
     if any(key not in figures.used for key in keys):
         return None
-    containers = [{"name": key[2], "usage": _usage(figures.used[key])} for key in keys]
+    containers = [{"name": key[2], "usage": _format_usage(figures.used[key])} for key in keys]
     return _common_fields(_metadata(pod), figures.window(keys)) | {"containers": containers}
 
 
@@ -110,7 +112,7 @@ def _metadata(pod: RunningPod) -> Object:
     return {"name": pod.name, "namespace": pod.namespace, "labels": json_loads(pod.labels)}
 
 
-def _usage(use: ResourceUsage) -> Object:
+def _format_usage(use: ResourceUsage) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
@@ -130,17 +132,17 @@ def _object_response(request: Request, kind: str, plural: str, name: str, found:
     if found is None:
         raise StatusError.not_found(GROUP, plural, name)
     if wants_table(request):
-        return _table(request, [found])
+        return _table_response(request, [found])
     return answer(request, {"kind": kind, "apiVersion": VERSION} | found, protobuf=False)
 
 
 def _list_response(request: Request, kind: str, items: Iterable[Object]) -> Response:
     if wants_table(request):
-        return _table(request, items)
+        return _table_response(request, items)
     return answer_list(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}}, "items", items)
 
 
-def _table(request: Request, items: Iterable[Object]) -> Response:
+def _table_response(request: Request, items: Iterable[Object]) -> Response:
     """The table that `kubectl get` shows: one row with totals per object."""
     columns: list[dict[str, Any]] = [
         {"name": "Name", "type": "string", "format": "name", "description": "Name of the resource"},
@@ -149,10 +151,10 @@ def _table(request: Request, items: Iterable[Object]) -> Response:
     ]
     defined = [column | {"priority": 0} for column in columns]
     head = {"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {}, "columnDefinitions": defined}
-    return answer_list(request, head, "rows", map(_row, items))
+    return answer_list(request, head, "rows", map(_table_row, items))
 
 
-def _row(item: Object) -> Object:
+def _table_row(item: Object) -> Object:
     uses = [item["usage"]] if "usage" in item else [each["usage"] for each in item["containers"]]
     totals = [str(sum((Quantity(use[name]) for use in uses[1:]), Quantity(uses[0][name]))) for name in _RESOURCES]
     head = {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": item["metadata"]}

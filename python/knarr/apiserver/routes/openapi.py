@@ -47,7 +47,7 @@ def documents(server: RouteContext) -> openapi.Documents:
     return known[1]
 
 
-def _answer(request: Request, body: bytes, content_type: str, headers: dict[str, str]) -> Response:
+def _respond_with_etag(request: Request, body: bytes, content_type: str, headers: dict[str, str]) -> Response:
     headers = {"etag": discovery.etag(body), "vary": "Accept", **headers}
     if request.headers.get("if-none-match") == headers["etag"]:
         return Response(304, b"", content_type, headers)
@@ -62,22 +62,24 @@ def _with_build_lock(handler: Handler) -> Handler:
     return handle
 
 
-def v2(server: RouteContext, request: Request) -> Response:
+def get_v2(server: RouteContext, request: Request) -> Response:
     for accepted in request.headers.get("accept", "").split(","):
         media = accepted.split(";")[0].strip()
         if media == gnostic.MEDIA_TYPE:
             body = documents(server).v2_protobuf
-            return _answer(request, body, gnostic.CONTENT_TYPE, {"cache-control": "no-cache, private"})
+            return _respond_with_etag(request, body, gnostic.CONTENT_TYPE, {"cache-control": "no-cache, private"})
         if media in ("application/json", "application/*", "*/*", ""):
             break
-    return _answer(request, documents(server).v2, "application/json", {"cache-control": "no-cache, private"})
+    return _respond_with_etag(request, documents(server).v2, "application/json", {"cache-control": "no-cache, private"})
 
 
-def index(server: RouteContext, request: Request) -> Response:
-    return _answer(request, documents(server).index, "application/json", {"cache-control": "no-cache, private"})
+def get_v3_index(server: RouteContext, request: Request) -> Response:
+    return _respond_with_etag(
+        request, documents(server).index, "application/json", {"cache-control": "no-cache, private"}
+    )
 
 
-def _group_version(server: RouteContext, request: Request, path: str) -> Response:
+def _group_version_response(server: RouteContext, request: Request, path: str) -> Response:
     made = documents(server)
     body = made.v3(path)
     if body is None:
@@ -88,21 +90,23 @@ def _group_version(server: RouteContext, request: Request, path: str) -> Respons
         return Response(301, b"", headers=headers)
     if given:
         until = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(time.time() + IMMUTABLE_SECONDS))
-        return _answer(request, body, "application/json", {"cache-control": "public, immutable", "expires": until})
-    return _answer(request, body, "application/json", {"cache-control": "no-cache, private"})
+        return _respond_with_etag(
+            request, body, "application/json", {"cache-control": "public, immutable", "expires": until}
+        )
+    return _respond_with_etag(request, body, "application/json", {"cache-control": "no-cache, private"})
 
 
 def get_core_version(server: RouteContext, request: Request) -> Response:
-    return _group_version(server, request, f"api/{request.params['version']}")
+    return _group_version_response(server, request, f"api/{request.params['version']}")
 
 
 def get_group_version(server: RouteContext, request: Request) -> Response:
-    return _group_version(server, request, f"apis/{request.params['group']}/{request.params['version']}")
+    return _group_version_response(server, request, f"apis/{request.params['group']}/{request.params['version']}")
 
 
 ROUTES = [
-    Route("GET", "/openapi/v2", _with_build_lock(v2)),
-    Route("GET", "/openapi/v3", _with_build_lock(index)),
+    Route("GET", "/openapi/v2", _with_build_lock(get_v2)),
+    Route("GET", "/openapi/v3", _with_build_lock(get_v3_index)),
     Route("GET", "/openapi/v3/api/{version}", _with_build_lock(get_core_version)),
     Route("GET", "/openapi/v3/apis/{group}/{version}", _with_build_lock(get_group_version)),
 ]

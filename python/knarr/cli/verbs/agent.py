@@ -24,6 +24,6 @@ def command(data_dir: str | None) -> None:
         notify.wait_for_server()
         config = load(data_dir)
         log_level.follow(config)
-        agent.for_cluster(config)
+        agent.run_for_cluster(config)
 
     run_role("agent", start)

@@ -21,7 +21,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
 
     It changes nothing. The exit code is 1 if there is an error, and 0 if there are only warnings.
     """
-    results = checks.run(startup.preview(options.merge_settings(data_dir, given), options.warn))
+    results = checks.run(startup.preview_config(options.merge_settings(data_dir, given), options.warn))
     failed = list(dict.fromkeys(name for name, result in results if result.status == "error"))
     if output == "json":
         rows = [

@@ -24,12 +24,12 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
         from knarr.controllers import load as load_controllers
 
         if kubeconfig is not None:
-            controllers.for_kubeconfig(kubeconfig, root_ca)
+            controllers.run_for_kubeconfig(kubeconfig, root_ca)
         else:
             load_controllers()
             notify.wait_for_server()
             config = load(data_dir)
             log_level.follow(config)
-            controllers.for_cluster(config)
+            controllers.run_for_cluster(config)
 
     run_role("controllers", start)

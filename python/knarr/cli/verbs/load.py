@@ -83,7 +83,7 @@ def command(
         held = result["held"]
         if html is not None:
             with open(html, "w", encoding="utf-8") as file:
-                file.write(html_report.page(result))
+                file.write(html_report.render_page(result))
         if output == "json":
             import json
 

@@ -50,7 +50,7 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
         if not equals or name in moved:
             raise click.UsageError(f"Name each master once, as NAME=ADDRESS: {name!r}.")
         moved[name] = str(parse_address(name, address))
-    membership.move(load(data_dir), moved, lifecycle.say_on_stderr)
+    membership.update_master_addresses(load(data_dir), moved, lifecycle.say_on_stderr)
 
 
 @command.command()
@@ -59,6 +59,6 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
 def remove(data_dir: str | None, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
     config = load(data_dir)
-    membership.remove(config, name)
+    membership.remove_member(config, name)
     click.echo(membership.key_rotation_advice(config, name), err=True)
     click.echo(f"member {name} removed")

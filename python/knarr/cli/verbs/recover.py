@@ -6,7 +6,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle, startup
-from knarr.cluster.config import load, settle
+from knarr.cluster.config import load, resolve_config
 from knarr.cluster.hosts import recovery
 
 
@@ -22,5 +22,5 @@ def command(data_dir: str | None, force_new_cluster: bool, node_ip: str | None) 
     It first asks the other masters, and refuses if the cluster can work without this. Writes that had not reached this
     master are lost. The other masters stop when they meet the new cluster; `knarr join --master` brings them back.
     """
-    config, say = settle(load(data_dir).data_dir, {"node_ip": node_ip}), lifecycle.say_on_stderr
+    config, say = resolve_config(load(data_dir).data_dir, {"node_ip": node_ip}), lifecycle.say_on_stderr
     recovery.recover(startup.with_current_address(config, say), say)

@@ -65,7 +65,7 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
     if file is None:
         if any(map(is_given, given.values())):
             raise Refusal("a backup uses the settings of this master", "name an s3:// URL, or leave out the flags")
-        made = backups.make(config)
+        made = backups.create_backup(config)
         what = f"{made.path}: {made.size} bytes"
     else:
         about = backup_locations.save(config, file, s3_settings(file, data_dir, given))

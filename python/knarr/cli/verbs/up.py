@@ -8,7 +8,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.config import settle
+from knarr.cluster.config import resolve_config
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.kits.log_format import log_to_stderr
 
@@ -30,7 +30,7 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
     config = options.start_config(data_dir, given)
     if take_over and supervisor_of(config) is not None:
         # The file may differ from the running settings. That must not make the unit fail.
-        running = settle(data_dir, given)
+        running = resolve_config(data_dir, given)
         if pending := running.differing_flags(config):
             options.warn(f"warning: {', '.join(pending)} will change at the next restart")
         config = running

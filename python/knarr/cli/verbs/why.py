@@ -35,7 +35,7 @@ def command(
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
     from knarr.diagnosis.wording import printable
-    from knarr.kubectl.errors import CommandError, UsageError, text
+    from knarr.kubectl.errors import CommandError, UsageError, format_for_user
     from knarr.kubectl.flags import parse
     from knarr.kubectl.session import GLOBAL, Session
 
@@ -52,7 +52,7 @@ def command(
     try:
         diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces)
     except (ApiError, CommandError, ConfigError, InputError) as error:
-        raise Refusal(printable(text(error).removeprefix("error: "))) from None
+        raise Refusal(printable(format_for_user(error).removeprefix("error: "))) from None
     write_utf8()
     click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else str(diagnosis))
     context.exit(0 if diagnosis.status == "healthy" else 1)

@@ -150,7 +150,7 @@ def why_not_ready(conditions: dict[str, dict[str, str]]) -> str:
     return "" if ready.get("status") == "True" else ready.get("message") or "its agent has given no reason"
 
 
-def pressures(conditions: dict[str, dict[str, str]]) -> list[str]:
+def active_pressures(conditions: dict[str, dict[str, str]]) -> list[str]:
     """The conditions that keep new pods off a node, and evict running ones."""
     return [name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"]
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from knarr.client.resources import ENDPOINT_SLICES
 from knarr.cluster.api import group_record
-from knarr.cluster.config import Config, bracketed, write_private
+from knarr.cluster.config import Config, bracket_ipv6, write_private
 
 if TYPE_CHECKING:
     from knarr import _core
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 def own_address(config: Config) -> str:
     """ADDRESS:PORT of this master's API."""
-    return f"{bracketed(config.node_ip)}:{config.port}"
+    return f"{bracket_ipv6(config.node_ip)}:{config.port}"
 
 
 def api_address(member: str) -> str:
@@ -95,7 +95,7 @@ async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
         await asyncio.sleep(GROUP_POLL_SECONDS)
 
 
-async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequence[str]], None]) -> None:
     """Call `on_change` with the known and the serving masters after each change, until cancelled."""
     from knarr.client import HttpClient, Informer, load_kubeconfig
     from knarr.client.informer import ObjectSink
@@ -103,7 +103,7 @@ async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[st
     slices = ENDPOINT_SLICES
 
     def changed(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
-        masters = addresses(item)
+        masters = ready_addresses(item)
         if event == "DELETED" or not masters:
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
@@ -120,8 +120,8 @@ async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[st
         ).run()
 
 
-def addresses(item: dict[str, Any]) -> list[str]:
+def ready_addresses(item: dict[str, Any]) -> list[str]:
     """ADDRESS:PORT of the ready endpoints in an EndpointSlice."""
     port = next((each["port"] for each in item.get("ports") or []), None)
     ready = [each for each in item.get("endpoints") or [] if (each.get("conditions") or {}).get("ready") is not False]
-    return [f"{bracketed(address)}:{port}" for each in ready for address in each["addresses"] if port]
+    return [f"{bracket_ipv6(address)}:{port}" for each in ready for address in each["addresses"] if port]

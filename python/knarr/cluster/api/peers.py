@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.api.group_record import Group, Record
-from knarr.cluster.config import Config, bracketed
+from knarr.cluster.config import Config, bracket_ipv6
 
 SECONDS_MAX = 2.0
 
@@ -51,7 +51,7 @@ def peer_addresses(config: Config) -> list[str]:
     return [each for each in masters.known_addresses(config) if each != masters.own_address(config)]
 
 
-def latest_after(record: Record, found: Iterable[Peer]) -> Peer | None:
+def find_successor_peer(record: Record, found: Iterable[Peer]) -> Peer | None:
     """The master whose group is the latest, if that succeeds the recorded one."""
     later = [each for each in found if each.group is not None and each.group.succeeds(record.group)]
     return max(later, key=lambda each: each.group.founded if each.group else 0, default=None)
@@ -61,7 +61,7 @@ def _resolve(address: str) -> str:
     """IP:PORT; "" for a name that cannot be resolved."""
     host, _, port = address.rpartition(":")
     try:
-        return f"{bracketed(str(ipaddress.ip_address(host.strip('[]'))))}:{port}"
+        return f"{bracket_ipv6(str(ipaddress.ip_address(host.strip('[]'))))}:{port}"
     except ValueError:
         try:
             return f"{socket.gethostbyname(host)}:{port}" if host else ""

@@ -28,8 +28,8 @@ def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]
         backup_settings.check_key_exposure(config, uploading=True)
         if any(each.path == str(url) for each in bucket.objects(url.parent)):
             raise Refusal(f"{url} exists", "name a new object")
-        with snapshots.verified_draft(config, file) as about:
-            bucket.upload(snapshots.draft_of(file), url)
+        with snapshots.write_verified_temp(config, file) as about:
+            bucket.upload(snapshots.temp_path_of(file), url)
     return about
 
 

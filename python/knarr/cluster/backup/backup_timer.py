@@ -58,7 +58,7 @@ class BackupTimer:
             due = backup_state.next_backup_time(self.config, state, started, now)
             failing = failing and now >= due
             overdue = backup_state.is_overdue(self.config, state, started, now)
-            self.publish(metrics(state, failing or bool(state.error), overdue))
+            self.publish(format_metrics(state, failing or bool(state.error), overdue))
             wait = max(due - now, retry - time.monotonic())
             if wait > 0:
                 self.stopping.wait(min(wait, POLL_SECONDS))
@@ -105,7 +105,7 @@ class BackupTimer:
         return 1, f"the backup did not finish in {BACKUP_SECONDS_MAX // 3600} hours"
 
 
-def metrics(state: State, failing: bool, overdue: bool) -> str:
+def format_metrics(state: State, failing: bool, overdue: bool) -> str:
     gauges = (
         ("last_success_timestamp_seconds", "When the last good backup was made; 0 if none.", int(state.succeeded or 0)),
         ("failing", "Whether the last backup failed.", int(failing)),

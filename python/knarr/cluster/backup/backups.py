@@ -29,7 +29,7 @@ from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.kits.system.paths import make_directory
 
 
-def make(config: Config) -> Backup:
+def create_backup(config: Config) -> Backup:
     """Make a backup. Raises OSError, or a Refusal that `knarr status` then shows too."""
     with snapshots.lock_scratch(config):
         try:
@@ -50,11 +50,11 @@ def _save_locally(config: Config) -> Backup:
     state = _resolve_pending(backup_state.read(config))
     backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
     now = time.time()
-    file = Path(_free_name(config, state, now, str(directory), os.path.lexists))
+    file = Path(_unused_backup_path(config, state, now, str(directory), os.path.lexists))
     backup_state.write(config, replace(state, pending=Backup(str(file), 0, now)))
-    with snapshots.verified_draft(config, file) as about:
+    with snapshots.write_verified_temp(config, file) as about:
         _require_leader(about)
-        made = Backup(str(file), snapshots.draft_of(file).stat().st_size, now)
+        made = Backup(str(file), snapshots.temp_path_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=made))
         snapshots.publish(file)
     # Backups in an earlier directory are left alone.
@@ -74,16 +74,16 @@ def _upload(config: Config, prefix: Url) -> Backup:
     state, now = backup_state.read(config), time.time()
     unverified, state = state.pending, _resolve_pending(state)
     path, file = (
-        _free_name(config, state, now, str(prefix), sizes.__contains__),
+        _unused_backup_path(config, state, now, str(prefix), sizes.__contains__),
         config.paths.snapshot_scratch / "upload",
     )
-    with snapshots.verified_draft(config, file) as about:
+    with snapshots.write_verified_temp(config, file) as about:
         _require_leader(about)
         if unverified and sizes.get(unverified.path) == unverified.size:
             delete(unverified.path)
-        made = Backup(path, snapshots.draft_of(file).stat().st_size, now)
+        made = Backup(path, snapshots.temp_path_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=made))
-        bucket.upload(snapshots.draft_of(file), backup_s3_settings.parse(path))
+        bucket.upload(snapshots.temp_path_of(file), backup_s3_settings.parse(path))
     _apply_retention(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), made), delete)
     return made
 
@@ -105,7 +105,7 @@ def _resolve_pending(state: State) -> State:
     if state.pending is None or backup_s3_settings.is_url(state.pending.path):
         return replace(state, pending=None)
     with suppress(OSError):  # its directory may be gone or broken
-        snapshots.draft_of(Path(state.pending.path)).unlink()
+        snapshots.temp_path_of(Path(state.pending.path)).unlink()
     published = (state.pending,) if state.pending.size and is_intact(state.pending) else ()
     return replace(state, backups=(*state.backups, *published), pending=None)
 
@@ -118,7 +118,7 @@ def is_intact(backup: Backup) -> bool:
         return False
 
 
-def _free_name(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
+def _unused_backup_path(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
     """Choose a new path. Recorded paths are never reused, because retention would delete the new file."""
     recorded = {each.path for each in state.backups}
     stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"

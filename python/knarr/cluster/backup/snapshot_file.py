@@ -30,7 +30,7 @@ MEMBER_BYTES_MAX: Final = 16 << 20  # The limit for each member except the store
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class SnapshotContents:
     about: dict[str, Any]  # Has cluster, taken, by, settings, masters, and the store's size as bytes.
     files: dict[str, bytes]  # The other members of the archive.
 
@@ -59,7 +59,7 @@ def write(
         encrypted.finish()
 
 
-def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None) -> Contents:
+def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None) -> SnapshotContents:
     """Read the whole file, and compare its checksums. store: where to write the store's data. Raises Refusal,
     OSError."""
     files: dict[str, bytes] = {}
@@ -72,7 +72,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
                 for member in archive:
                     content = archive.extractfile(member) if member.isfile() else None
                     if content is not None and member.name == STORE:
-                        digests[STORE], size = _copy(content, store), member.size
+                        digests[STORE], size = _copy_and_hash(content, store), member.size
                     elif content is not None and member.size <= MEMBER_BYTES_MAX:
                         files[member.name] = content.read()
                         digests[member.name] = hashlib.sha256(files[member.name]).hexdigest()
@@ -98,7 +98,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
         raise damage_error(file, f"{ABOUT} is invalid") from None
     if about.pop("checksums", False) and sums is None:
         raise damage_error(file, f"it lacks {SUMS}")
-    return Contents(about | {"bytes": size}, files)
+    return SnapshotContents(about | {"bytes": size}, files)
 
 
 def read_identities(file: Path | None) -> list[bytes]:
@@ -133,7 +133,7 @@ def _decrypt(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) ->
         raise Refusal(f"{file} was encrypted for another key", "name that key's file with --identity") from None
 
 
-def _copy(content: IO[bytes], to: Path | None) -> str:
+def _copy_and_hash(content: IO[bytes], to: Path | None) -> str:
     """Returns the SHA-256."""
     digest = hashlib.sha256()
     with os.fdopen(os.open(to or os.devnull, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:

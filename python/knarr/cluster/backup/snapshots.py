@@ -20,12 +20,12 @@ from knarr.cluster import encryption
 from knarr.cluster.api import masters
 from knarr.cluster.api.admin_client import call, get_members, require_master, translate_api_errors
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, SnapshotContents, create_store
 from knarr.cluster.config import Config
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings, security
-from knarr.cluster.supervision.processes import role_of
+from knarr.cluster.supervision.processes import role_process
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
 from knarr.kits.deadline import Deadline
@@ -42,7 +42,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
     with lock_scratch(config):
         if os.path.lexists(file):
             raise Refusal(f"{file} exists", "name a new file")
-        with verified_draft(config, file) as about:
+        with write_verified_temp(config, file) as about:
             publish(file)
     return about
 
@@ -66,15 +66,15 @@ def lock_scratch(config: Config) -> Iterator[None]:
             clean()
 
 
-def draft_of(file: Path) -> Path:
+def temp_path_of(file: Path) -> Path:
     return file.with_name(f".{file.name}.part")
 
 
 @contextmanager
-def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
+def write_verified_temp(config: Config, file: Path) -> Iterator[dict[str, Any]]:
     """Write and verify a snapshot at the temporary path of `file`, and yield its description. The caller holds
     `lock_scratch`, and may `publish` the snapshot. Raises Refusal, OSError."""
-    draft = draft_of(file)
+    draft = temp_path_of(file)
     recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
     # The master lacks the administrator's private keys, so it verifies the file with a throwaway key.
     identities = [age.new_identity()] if recipients else []
@@ -101,7 +101,7 @@ def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
 
 
 def publish(file: Path) -> None:
-    draft_of(file).rename(file)
+    temp_path_of(file).rename(file)
     sync_directory(file.parent)
 
 
@@ -109,7 +109,7 @@ def save_store(config: Config) -> tuple[dict[str, Any], Path]:
     """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
     found = get_members(config)
     # The server writes to the store's disk, before the size of the file is known.
-    backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
+    backup_settings.require_free_bytes(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
         "cluster": found["cluster"],
         "group": found.get("group"),
@@ -141,7 +141,7 @@ def collect_files(config: Config) -> dict[str, bytes]:
 def await_written(config: Config, data: Path) -> None:
     """Wait until the server has written its store to `data`. Raises Refusal."""
     failed, hint = data.with_suffix(".failed"), f"see {config.paths.log('server')}"
-    server, deadline = role_of(config, "server"), Deadline(SAVE_SECONDS_MAX)
+    server, deadline = role_process(config, "server"), Deadline(SAVE_SECONDS_MAX)
 
     def pending() -> str:
         if data.exists():
@@ -172,7 +172,7 @@ def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
         return trial_restore(file, identities, Path(scratch)).about
 
 
-def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
+def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> SnapshotContents:
     contents = snapshot_file.read(file, identities, scratch / "data")
     create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
     return contents

@@ -20,7 +20,7 @@ from knarr.cluster.refusal import Refusal
 Check = Callable[[Config, Host], Iterable[Result]]
 
 
-def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
+def check_root(_config: Config, _host: Host) -> Iterable[Result]:
     try:
         require_root()
     except AgentError as cause:
@@ -30,32 +30,32 @@ def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
 def select_checks(config: Config, starting: bool) -> dict[str, Check]:
     """The checks for these settings, by name. `starting` omits those that the agent is about to make itself."""
     always: dict[str, Check] = {
-        "system": kernel.system,
-        "address": network.node_address,
-        "resolver": network.resolver,
-        "proxy": network.proxy,
-        "ports": ports.role_ports,
+        "system": kernel.check_system,
+        "address": network.check_node_address,
+        "resolver": network.check_resolver,
+        "proxy": network.check_proxy,
+        "ports": ports.check_role_ports,
     }
     if not config.real:
         return always
     if os.geteuid() != 0:
-        return {"user": needs_root, **always, "cgroups": kernel.cgroups}
+        return {"user": check_root, **always, "cgroups": kernel.check_cgroups}
     from knarr.cluster.checks import firewall, programs  # a hollow cluster starts faster without them
 
     return {
         **always,
-        "runtime": programs.runtime,
-        "programs": programs.tools,
-        "cni": programs.cni,
-        "modules": kernel.modules,
-        "sysctls": kernel.sysctls,
-        "cgroups": kernel.cgroups,
-        **({} if starting else {"cgroup-driver": programs.cgroup_driver}),
-        "nftables": programs.nftables,
-        "routes": network.routes,
-        "node-ports": ports.node_ports,
-        "tunnel": ports.tunnel,
-        "firewall": firewall.firewall,
+        "runtime": programs.check_runtime,
+        "programs": programs.check_tools,
+        "cni": programs.check_cni,
+        "modules": kernel.check_modules,
+        "sysctls": kernel.check_sysctls,
+        "cgroups": kernel.check_cgroups,
+        **({} if starting else {"cgroup-driver": programs.check_cgroup_driver}),
+        "nftables": programs.check_nftables,
+        "routes": network.check_routes,
+        "node-ports": ports.check_node_ports,
+        "tunnel": ports.check_tunnel_port,
+        "firewall": firewall.check_firewall,
     }
 
 

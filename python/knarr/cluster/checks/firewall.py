@@ -26,10 +26,12 @@ IPTABLES_SECONDS_MAX = 30
 FIREWALLD_TABLE = "inet firewalld"
 
 
-def firewall(config: Config, _host: Host) -> Iterator[Result]:
-    problems = list(ufw(config, iptables_rules()))
+def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
+    problems = list(check_ufw(config, iptables_rules()))
     for table, rules in nftables_rules().items():
-        problems += firewalld(config, rules) if table == FIREWALLD_TABLE else dropping_chains(config, table, rules)
+        problems += (
+            check_firewalld(config, rules) if table == FIREWALLD_TABLE else check_dropping_chains(config, table, rules)
+        )
     yield from problems or [ok("no rule is known to block the cluster")]
 
 
@@ -58,17 +60,17 @@ def drop_policies(table: str, rules: str) -> list[tuple[str, str]]:
     return [(chain, hook) for chain, hook in found if table != "ip filter" or chain not in ("INPUT", "FORWARD")]
 
 
-def ufw(config: Config, rules: str) -> Iterator[Result]:
+def check_ufw(config: Config, rules: str) -> Iterator[Result]:
     if "-j ufw-before-input" not in rules or "-P INPUT ACCEPT" in rules:
         return
     accepted = re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
     for_all_ports = " ".join(rule for rule in accepted if "--dport" not in rule)
     commands = []
-    if not covers(for_all_ports, config.node_ip):
+    if not rules_cover(for_all_ports, config.node_ip):
         for protocol, ports in host_ports(config).items():
             opened = " ".join(re.findall(rf"-p {protocol} .*--dports? (\S+)", "\n".join(accepted)))
             if closed := ",".join(str(port) for port in ports if not has_port(opened, port)):
-                commands.append(f"ufw allow from {subnet(config)} to any port {closed} proto {protocol}")
+                commands.append(f"ufw allow from {node_subnet(config)} to any port {closed} proto {protocol}")
     if commands:
         yield warning("ufw blocks the cluster's other hosts, if there are any", " && ".join(commands))
     if not mentions_pods(config, for_all_ports):
@@ -76,7 +78,7 @@ def ufw(config: Config, rules: str) -> Iterator[Result]:
         yield warning(message, f"ufw allow from {config.cluster_cidr}")
 
 
-def firewalld(config: Config, rules: str) -> Iterator[Result]:
+def check_firewalld(config: Config, rules: str) -> Iterator[Result]:
     def trust(*sources: str) -> str:
         flags = " ".join(f"--add-source={source}" for source in sources)
         return f"firewall-cmd --permanent --zone=trusted {flags} && firewall-cmd --reload"
@@ -87,11 +89,11 @@ def firewalld(config: Config, rules: str) -> Iterator[Result]:
     sources = "\n".join(re.findall(r"^\s*(?:ip saddr|iifname) .* filter_IN_(?!policy|drop|block).*", rules, re.M))
     if not mentions_pods(config, sources):
         yield error("firewalld blocks the traffic of pods", trust(config.cluster_cidr, config.service_cidr))
-    if not covers(sources, config.node_ip):
-        yield warning("firewalld may block the cluster's other hosts, if there are any", trust(subnet(config)))
+    if not rules_cover(sources, config.node_ip):
+        yield warning("firewalld may block the cluster's other hosts, if there are any", trust(node_subnet(config)))
 
 
-def dropping_chains(config: Config, table: str, rules: str) -> Iterator[Result]:
+def check_dropping_chains(config: Config, table: str, rules: str) -> Iterator[Result]:
     for chain, hook in drop_policies(table, rules):
         if mentions_pods(config, rules.partition(f"chain {chain} {{")[2].partition("\n\t}")[0]):
             continue
@@ -113,17 +115,17 @@ def has_port(ports: str, port: int) -> bool:
 
 
 def mentions_pods(config: Config, rules: str) -> bool:
-    return AgentConfig.bridge in rules or covers(rules, config.cluster_cidr)
+    return AgentConfig.bridge in rules or rules_cover(rules, config.cluster_cidr)
 
 
-def covers(rules: str, addresses: str) -> bool:
+def rules_cover(rules: str, addresses: str) -> bool:
     """Whether the rules name an IPv4 network that contains these addresses."""
     inner = ipaddress.ip_network(addresses)
     named = (ipaddress.IPv4Network(each, strict=False) for each in re.findall(r"\d+(?:\.\d+){3}/\d+", rules))
     return isinstance(inner, ipaddress.IPv4Network) and any(inner.subnet_of(each) for each in named)
 
 
-def subnet(config: Config) -> str:
+def node_subnet(config: Config) -> str:
     """The node's subnet, where the other hosts usually are. A public subnet is not suggested."""
     for link in ip_json("address", "show"):
         for each in link.get("addr_info", ()):

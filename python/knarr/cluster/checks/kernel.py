@@ -18,7 +18,7 @@ CGROUP_ROOT = "/sys/fs/cgroup"
 CONTROLLERS = ("cpu", "memory", "pids")
 
 
-def system(config: Config, host: Host) -> Iterator[Result]:
+def check_system(config: Config, host: Host) -> Iterator[Result]:
     name, page_bytes = host.release("PRETTY_NAME") or "Linux", os.sysconf("SC_PAGE_SIZE")
     yield ok(f"{name}, kernel {host.kernel}, {os.uname().machine}, page size {page_bytes >> 10} KiB")
     reserved = node_settings.parse_reserved(config.system_reserved)
@@ -27,7 +27,7 @@ def system(config: Config, host: Host) -> Iterator[Result]:
             yield error(f"--system-reserved {resource}={reserved[resource]} is more than this host has", "reserve less")
 
 
-def modules(config: Config, host: Host) -> Iterator[Result]:
+def check_modules(config: Config, host: Host) -> Iterator[Result]:
     loadable, built_in = (module_names(host, file) for file in ("modules.dep", "modules.builtin"))
     present = built_in | {name for name in MODULES if host.path(f"/sys/module/{name}").exists()}
     if host.path(sysctl_path(BRIDGE_FILTER)).exists():
@@ -59,7 +59,7 @@ def module_names(host: Host, file: str) -> set[str]:
     return set(re.findall(r"^[^:\n]*/([\w-]+)\.ko", host.read(f"/lib/modules/{host.kernel}/{file}"), re.M))
 
 
-def sysctls(_config: Config, host: Host) -> Iterator[Result]:
+def check_sysctls(_config: Config, host: Host) -> Iterator[Result]:
     for name, value in SYSCTLS.items():
         current = host.read(sysctl_path(name))
         if current == value:
@@ -73,7 +73,7 @@ def sysctls(_config: Config, host: Host) -> Iterator[Result]:
             yield ok(f"knarr will set {name} to {value}")
 
 
-def cgroups(config: Config, host: Host) -> Iterator[Result]:
+def check_cgroups(config: Config, host: Host) -> Iterator[Result]:
     root = host.path(CGROUP_ROOT)
     unified = (root / "cgroup.controllers").exists()
     if unified:

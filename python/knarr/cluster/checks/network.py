@@ -21,7 +21,7 @@ LEFTOVER_LINKS = ("cni0", "flannel.1", "kube-bridge", "cilium_host", "vxlan.cali
 DEFAULT_ROUTE_BITS_MAX = 7  # VPNs replace the default route with a few short prefixes, such as 0.0.0.0/1
 
 
-def node_address(config: Config, _host: Host) -> Iterator[Result]:
+def check_node_address(config: Config, _host: Host) -> Iterator[Result]:
     """Warn if the detected address is loopback, or one of several candidates."""
     if not config.node_ip_detected or config.join or address.routed_address() or not address.is_local(config.node_ip):
         return
@@ -38,7 +38,7 @@ def node_address(config: Config, _host: Host) -> Iterator[Result]:
         )
 
 
-def routes(config: Config, _host: Host) -> Iterator[Result]:
+def check_routes(config: Config, _host: Host) -> Iterator[Result]:
     ranges = {"--service-cidr": config.service_cidr}
     if config.cri is None:  # otherwise that runtime's CNI plugin routes the pod range
         ranges["--cluster-cidr"] = config.cluster_cidr
@@ -47,16 +47,16 @@ def routes(config: Config, _host: Host) -> Iterator[Result]:
 
 def overlapping_routes(ranges: Mapping[str, str]) -> list[Result]:
     """Report the host's routes that overlap `ranges`, which maps a display name to a CIDR."""
-    foreign = [route for route in ip_json("-4", "route", "show") if is_foreign(route)]
-    return [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
+    foreign = [route for route in ip_json("-4", "route", "show") if is_foreign_route(route)]
+    return [found for flag, cidr in ranges.items() for route in foreign if (found := check_overlap(flag, cidr, route))]
 
 
-def is_foreign(route: dict[str, Any]) -> bool:
+def is_foreign_route(route: dict[str, Any]) -> bool:
     ours = route.get("dev") in OWN_LINKS or str(route.get("protocol")) == str(PROTOCOL)
     return not ours and route["dst"] != "default"
 
 
-def overlap(flag: str, cidr: str, route: dict[str, Any]) -> Result | None:
+def check_overlap(flag: str, cidr: str, route: dict[str, Any]) -> Result | None:
     ours, theirs = ipaddress.IPv4Network(cidr), ipaddress.IPv4Network(route["dst"])
     if theirs.prefixlen <= DEFAULT_ROUTE_BITS_MAX or not ours.overlaps(theirs):
         return None
@@ -69,7 +69,7 @@ def overlap(flag: str, cidr: str, route: dict[str, Any]) -> Result | None:
     return error(f"{flag} {ours} overlaps {described}", f"if nothing uses it, run `{remove}`; else {other_range}")
 
 
-def resolver(config: Config, host: Host) -> Iterator[Result]:
+def check_resolver(config: Config, host: Host) -> Iterator[Result]:
     path = config.resolv_conf or "/etc/resolv.conf"
     if config.resolv_conf and (not host.path(path).exists() or host.path(path).is_dir()):
         yield error(f"--resolv-conf {path} is not a file", "name an existing file, or leave it out")
@@ -82,7 +82,7 @@ def resolver(config: Config, host: Host) -> Iterator[Result]:
         )
 
 
-def proxy(config: Config, _host: Host) -> Iterator[Result]:
+def check_proxy(config: Config, _host: Host) -> Iterator[Result]:
     # The proxy's URL may contain a password, so it is never shown.
     if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
         yield ok("HTTPS_PROXY is not set")

@@ -12,25 +12,25 @@ from collections.abc import Iterator
 from knarr.agent import AgentConfig
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
-from knarr.cluster.config import Config, bracketed
-from knarr.cluster.supervision.processes import role_of
+from knarr.cluster.config import Config, bracket_ipv6
+from knarr.cluster.supervision.processes import role_process
 from knarr.network.linux.links import links
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
 
 
-def role_ports(config: Config, _host: Host) -> Iterator[Result]:
+def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
     """Check that the ports of the stopped roles are free."""
     other_port = "choose another with --port"
     if config.port == AgentConfig.port:
         yield fatal(f"--port {config.port} is the node's own port", other_port)
         return
     fixes = {}
-    if config.master and role_of(config, "server") is None:
+    if config.master and role_process(config, "server") is None:
         for place in ((config.node_ip, config.port), ("127.0.0.1", config.port), (config.node_ip, config.port + 1)):
             fixes[place] = other_port
-    if role_of(config, "agent") is None:
+    if role_process(config, "agent") is None:
         fixes[config.node_ip, AgentConfig.port] = "stop it, or give this node another address with --node-ip"
         fixes[config.forwarder_host, config.forwarder_port] = other_port
     # Report only one problem for each distinct fix.
@@ -44,7 +44,7 @@ def bind_error(address: str, port: int, fix: str) -> Result | None:
         try:
             probe.bind((address, port))
         except OSError as cause:
-            where = f"{bracketed(address)}:{port}"
+            where = f"{bracket_ipv6(address)}:{port}"
             if cause.errno == errno.EADDRINUSE:
                 return fatal(f"{where} is in use{describe_listener(address, port)}", fix)
             if cause.errno == errno.EADDRNOTAVAIL:
@@ -54,7 +54,7 @@ def bind_error(address: str, port: int, fix: str) -> Result | None:
     return None
 
 
-def node_ports(config: Config, _host: Host) -> Iterator[Result]:
+def check_node_ports(config: Config, _host: Host) -> Iterator[Result]:
     first, last = config.node_ports
     vital = (SSH_PORT, config.port, config.port + 1, AgentConfig.port)
     if inside := [str(port) for port in vital if first <= port <= last]:
@@ -64,7 +64,7 @@ def node_ports(config: Config, _host: Host) -> Iterator[Result]:
         )
 
 
-def tunnel(config: Config, _host: Host) -> Iterator[Result]:
+def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
     if config.cri is not None or links("show", TUNNEL):
         return
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:

@@ -26,9 +26,9 @@ def check_requirement(severity: Callable[[str, str], Result], require: Callable[
         return severity(cause.message, cause.hint)
 
 
-def runtime(config: Config, host: Host) -> Iterator[Result]:
+def check_runtime(config: Config, host: Host) -> Iterator[Result]:
     if config.docker_endpoint is not None:
-        yield docker(config.docker_endpoint, host)
+        yield check_docker(config.docker_endpoint, host)
     elif config.cri is None:
         for name in OWN_RUNTIME_PROGRAMS:
             yield check_requirement(fatal, require_program, name, host.install_command(name))
@@ -37,7 +37,7 @@ def runtime(config: Config, host: Host) -> Iterator[Result]:
         yield check_requirement(error, require_cri, config.cri)
 
 
-def docker(endpoint: str, host: Host) -> Result:
+def check_docker(endpoint: str, host: Host) -> Result:
     try:
         require_docker(endpoint)
     except AgentError as cause:
@@ -46,7 +46,7 @@ def docker(endpoint: str, host: Host) -> Result:
     return ok("Docker Engine responds")
 
 
-def cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
+def check_cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
     import asyncio
 
     has_systemd = host.path("/run/systemd/system").is_dir()
@@ -78,7 +78,7 @@ async def reported_driver(config: Config) -> str:
         raise OSError(str(cause)) from None
 
 
-def tools(config: Config, host: Host) -> Iterator[Result]:
+def check_tools(config: Config, host: Host) -> Iterator[Result]:
     needed = [("ip", "iproute2", fatal)]
     if config.cri is None:
         needed += [("bridge", "iproute2", error), ("iptables", "iptables", warning)]
@@ -86,7 +86,7 @@ def tools(config: Config, host: Host) -> Iterator[Result]:
         yield check_requirement(severity, require_program, name, host.install_command(package))
 
 
-def cni(config: Config, host: Host) -> Iterator[Result]:
+def check_cni(config: Config, host: Host) -> Iterator[Result]:
     if config.cri is not None:
         return
     try:
@@ -96,7 +96,7 @@ def cni(config: Config, host: Host) -> Iterator[Result]:
         yield fatal(cause.message, "correct --cni-bin-dir" if config.cni_bin_dir else install)
 
 
-def nftables(_config: Config, host: Host) -> Iterator[Result]:
+def check_nftables(_config: Config, host: Host) -> Iterator[Result]:
     try:
         nft.Nft().close()
     except nft.NftError as cause:

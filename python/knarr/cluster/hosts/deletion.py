@@ -85,32 +85,36 @@ def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     doomed = [each for each in volumes if (each.is_disposable if leaving else each.is_inside)]
     what = "this master's store and keys" if config.master and not config.store else "this host's keys"
     say(f"This deletes {what}, its images and its logs in {config.data_dir}.")
-    _say_volumes(volumes, doomed, say)
-    _say_backups(config, say)
+    _report_volumes(volumes, doomed, say)
+    _report_backups(config, say)
     if (replaced := config.paths.data_dir / "replaced").is_dir():
-        _say_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
-    _say_hosts(config, may_ask, leaving, say)
+        _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
+    _report_hosts(config, may_ask, leaving, say)
     return [each.path.name for each in doomed]
 
 
-def _say_list(say: Say, heading: str, lines: Iterable[str]) -> None:
+def _report_list(say: Say, heading: str, lines: Iterable[str]) -> None:
     if listed := [f"  {line}" for line in lines]:
         say("\n".join([heading, *listed]))
 
 
-def _say_volumes(volumes: Collection[Volume], doomed: Collection[Volume], say: Say) -> None:
-    _say_list(say, "Volumes that will be deleted:", map(describe, doomed))
-    _say_list(say, "Volumes that will be kept:", (describe(each) for each in volumes if each not in doomed))
+def _report_volumes(volumes: Collection[Volume], doomed: Collection[Volume], say: Say) -> None:
+    _report_list(say, "Volumes that will be deleted:", map(describe_volume, doomed))
+    _report_list(say, "Volumes that will be kept:", (describe_volume(each) for each in volumes if each not in doomed))
 
 
-def describe(volume: Volume) -> str:
+def describe_volume(volume: Volume) -> str:
     details = volume.details
     policy = details.policy + ("" if volume.is_current else " when last mounted") if details.policy else "unknown"
-    facts = (f"claim {details.claim or 'unknown'}", details.size and f"size {details.size}", _usage(volume.path))
+    facts = (
+        f"claim {details.claim or 'unknown'}",
+        details.size and f"size {details.size}",
+        _describe_disk_usage(volume.path),
+    )
     return f"{volume.path}: {', '.join(filter(None, facts))}, policy {policy}"
 
 
-def _usage(path: Path) -> str:
+def _describe_disk_usage(path: Path) -> str:
     try:
         blocks = [entry.status.st_blocks for entry in islice(tree.walk(path.resolve()), MEASURED_FILES_MAX)]
     except FileNotFoundError:
@@ -122,18 +126,18 @@ def _usage(path: Path) -> str:
     return f"{bound}{kibibytes >> 10} MiB used" if kibibytes >> 10 else f"{bound}{kibibytes} KiB used"
 
 
-def _say_backups(config: Config, say: Say) -> None:
+def _report_backups(config: Config, say: Say) -> None:
     directories, chosen = {config.paths.backups}, config.snapshot_dir or ""
     if chosen.startswith("/"):
         directories.add(Path(chosen))
     inside = [each for each in directories if each.resolve().is_relative_to(config.paths.data_dir.resolve())]
     files = sorted(file for directory in inside for file in directory.glob("*") if not file.name.startswith("."))
-    _say_list(say, "Backups that will be deleted:", map(str, files))
+    _report_list(say, "Backups that will be deleted:", map(str, files))
     if chosen and Path(chosen) not in inside:
         say(f"The backups in {chosen} will be kept.")
 
 
-def _say_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
+def _report_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
     own = config.server_url.removeprefix("https://") if config.master else ""
     other_masters = [each for each in masters.known_addresses(config) if each != own]
     hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
@@ -148,12 +152,12 @@ def _say_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
     if len(hosts) > HOSTS_LISTED_MAX:
         hosts[HOSTS_LISTED_MAX:] = [f"and {len(hosts) - HOSTS_LISTED_MAX} more"]
     if leaving:
-        _say_list(say, "Other hosts, which stay in the cluster:", hosts)
+        _report_list(say, "Other hosts, which stay in the cluster:", hosts)
     elif config.master and not other_masters:
         say("This is the only master" + ("." if config.store else ", so the whole cluster is deleted."))
-        _say_list(say, "Other hosts, which lose their master:", hosts)
+        _report_list(say, "Other hosts, which lose their master:", hosts)
     else:
-        _say_list(say, "Other hosts, which are not told (`knarr leave` tells them):", hosts)
+        _report_list(say, "Other hosts, which are not told (`knarr leave` tells them):", hosts)
         if config.master and not config.store:
             say("The other masters still count this one, and stop working if they are no majority without it.")
     if config.master and nodes is None:
@@ -176,7 +180,7 @@ def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> No
         return
     volumes = volumes_in(data_dir)
     say(f"{directory} holds no cluster, only what `knarr leave` has kept.")
-    _say_volumes(volumes, [each for each in volumes if each.is_inside], say)
+    _report_volumes(volumes, [each for each in volumes if each.is_inside], say)
     if confirm is not None:
         confirm(f"Delete {directory}?")
     _refuse_mounts(data_dir, lambda _point: True)
@@ -211,7 +215,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> N
     local.records.mkdir(0o700, exist_ok=True)  # it marks the directory as knarr's
     _delete_kubeconfig(config)
     _delete_entries(data_dir, keep=(local.default.name, local.records.name))
-    _say_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
+    _report_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
     say(
         f"`knarr join` with this data directory and the node name {config.node_name} uses them again;"
         " `knarr reset` deletes those in the data directory"

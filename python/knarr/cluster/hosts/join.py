@@ -12,17 +12,17 @@ from urllib.parse import urlsplit
 
 from knarr.cluster import lifecycle
 from knarr.cluster.address import source_address
-from knarr.cluster.config import DEFAULTS, is_given, load, resolve_data_dir, saved_settings, settle
+from knarr.cluster.config import DEFAULTS, is_given, load, resolve_config, resolve_data_dir, saved_settings
 from knarr.cluster.hosts.join_request import (
     NEW_COMMAND_HINT,
     JoinTarget,
-    cluster_settings,
+    fetch_cluster_settings,
     fetch_pinned_ca,
     inherit_security,
     inherit_settings,
     join_as_master,
     join_as_node,
-    save,
+    save_identity,
 )
 from knarr.cluster.hosts.rejoin import rejoin
 from knarr.cluster.hosts.tokens import TOKEN
@@ -62,7 +62,7 @@ def join(
         "role": "master" if master else "node",
         "join": url.removeprefix("https://"),
     }
-    config = security.with_files_read(settle(directory, {**given, **chosen}), say)
+    config = security.with_files_read(resolve_config(directory, {**given, **chosen}), say)
     given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
     if config.paths.store.exists():
         raise Refusal(
@@ -74,11 +74,11 @@ def join(
     fresh = not any(config.paths.data_dir.iterdir())
     try:
         authority = fetch_pinned_ca(url, ca_hash)
-        cluster = cluster_settings(url, authority, token, say)
+        cluster = fetch_cluster_settings(url, authority, token, say)
         settings = inherit_settings(dict(cluster.get("settings", {})), given)
         if master and "security" in cluster:
             settings |= inherit_security(config, cluster["security"])
-        config = security.with_files_read(settle(directory, {**dataclasses.asdict(config), **settings}), say)
+        config = security.with_files_read(resolve_config(directory, {**dataclasses.asdict(config), **settings}), say)
         log_config.check_files(config, None)
         audit.check_log_path(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
@@ -88,8 +88,8 @@ def join(
         if fresh:
             remove_partial_cluster(config.paths, there)
         raise
-    config = settle(directory, {**dataclasses.asdict(config), **files.settings})
-    save(config, files)
+    config = resolve_config(directory, {**dataclasses.asdict(config), **files.settings})
+    save_identity(config, files)
     say(f"joined {url} as {config.node_name}")
     lifecycle.up_detached(config, say)
 

@@ -28,9 +28,9 @@ from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SHARED
-from knarr.cluster.settings.setting import describe
+from knarr.cluster.settings.setting import describe_value
 from knarr.cluster.waiting import Say, wait_until
-from knarr.kits.crypto.pem import blocks
+from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.deadline import Deadline
 
 CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
@@ -69,7 +69,7 @@ def find_ca(bundle: str, ca_hash: str) -> str:
     """Find the CA in a PEM bundle whose key has this hash; "" if there is none. Raises ValueError."""
     from knarr.kits.crypto.certificates import key_hash
 
-    return next((each for each in blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
+    return next((each for each in pem_blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class JoinResponse:
     encryption_keys: str = dataclasses.field(default="", repr=False)
 
 
-def save(config: Config, response: JoinResponse) -> None:
+def save_identity(config: Config, response: JoinResponse) -> None:
     """Write a host's new identity and its settings. Raises Refusal, OSError."""
     # Write the agent's certificate last. Without it a node counts as damaged, so an interrupted join starts over.
     for path in sorted(response.contents, key=lambda path: path == "pki/agent.crt"):
@@ -107,10 +107,10 @@ def join_as_node(
     say: Say,
 ) -> JoinResponse:
     """Join as a node. The private keys never leave this host. Raises Refusal."""
-    from knarr.kits.crypto.certificates import make_key, pem_of_key, request
+    from knarr.kits.crypto.certificates import create_signing_request, make_key, pem_of_key
 
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
-    requests = {name: request(key) for name, key in keys.items()}
+    requests = {name: create_signing_request(key) for name, key in keys.items()}
     asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
     answer = request_join(url, authority, token, asked, say)
     contents = {"pki/ca.crt": answer.get("authorities", authority).encode()}
@@ -188,7 +188,7 @@ def check_clock(server_now: datetime | None) -> None:
         raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
 
 
-def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
+def post_join_request(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
     """Send a join request, and retry while the cluster is busy. Raises Refusal, ApiError."""
     connection = Connection((url,), ca=authority.encode(), token=token)
     response: dict[str, Any] = {}
@@ -217,12 +217,12 @@ def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | 
     return response
 
 
-def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
+def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
     """The shared settings and, for a master, the security settings, so that the host can be checked against them before
     it joins. Empty if the master is too old for this request, or rejects the token: the request to join reports that.
     Raises Refusal."""
     try:
-        return post(url, authority, token, {"settingsOnly": True}, say)
+        return post_join_request(url, authority, token, {"settingsOnly": True}, say)
     except ApiError:
         return {}
 
@@ -230,7 +230,7 @@ def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str
 def request_join(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
     """The cluster's response to a request to join. Raises Refusal."""
     try:
-        return post(url, authority, token, asked, say)
+        return post_join_request(url, authority, token, asked, say)
     except Unauthorized:
         raise Refusal("the token is unknown or has expired", NEW_COMMAND_HINT) from None
     except ApiError as error:
@@ -254,5 +254,5 @@ def inherit_settings(settings: dict[str, Any], given: Mapping[str, Any]) -> dict
     """The cluster's settings, applied to this host. Raises Refusal if the command line has other values."""
     for name, value in settings.items():
         if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):
-            raise Refusal(f"--{name.replace('_', '-')} is {describe(value)} in this cluster", "leave it out")
+            raise Refusal(f"--{name.replace('_', '-')} is {describe_value(value)} in this cluster", "leave it out")
     return settings

@@ -9,13 +9,13 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-from knarr.client.drain import Options, cordon, evict, has_ended, verdict
+from knarr.client.drain import Options, cordon, drain_verdict, evict, has_ended
 from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
 from knarr.cluster.api.admin_client import MEMBERS, call, get_members, send_to_master, translate_api_errors
 from knarr.cluster.api.masters import api_address, known_addresses, save_addresses
-from knarr.cluster.config import Config, bracketed
+from knarr.cluster.config import Config, bracket_ipv6
 from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.rotation_state import secret_value
 from knarr.cluster.refusal import Refusal
@@ -36,7 +36,7 @@ def expects_heartbeats(standing: dict[str, Any], member: dict[str, Any]) -> bool
     return bool(standing["leads"] or standing["leader"] is None or member["leads"])
 
 
-def remove(config: Config, name: str) -> None:
+def remove_member(config: Config, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Raises Refusal."""
     with translate_api_errors(f"{name} cannot be removed"):
         try:
@@ -57,7 +57,7 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
         if not (is_member or node or record or force):
             raise Refusal(f"there is no host {name}", "see `kubectl get nodes`; if its Node is deleted, add --force")
         if is_member and not config.store:
-            remove(config, name)
+            remove_member(config, name)
         call(config, "POST", LEAVE, {"name": name})
         with suppress(NotFound):  # its agent may have registered again before it lost its access
             call(config, "DELETE", NODES + name)
@@ -149,7 +149,7 @@ def request_eviction(config: Config, meta: dict[str, Any]) -> str:
 def evictable_pods(config: Config) -> list[dict[str, Any]]:
     with translate_api_errors("cannot list the pods"):
         pods = call(config, "GET", f"/api/v1/pods?fieldSelector=spec.nodeName%3D{config.node_name}")["items"]
-    return [pod for pod in pods if verdict(pod, DRAIN).remove and not has_ended(pod)]
+    return [pod for pod in pods if drain_verdict(pod, DRAIN).remove and not has_ended(pod)]
 
 
 def original_address(config: Config) -> str:
@@ -166,7 +166,7 @@ def original_address(config: Config) -> str:
     return other if is_lease_current(lease) else ""
 
 
-def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
+def update_master_addresses(config: Config, moved: Mapping[str, str], say: Say) -> None:
     """Tell this host the new IP addresses of masters, by name, and start it with them. Raises Refusal, OSError."""
     record = group_record.read(config)
     if config.master:
@@ -182,12 +182,12 @@ def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
     record = group_record.read(config)  # Read it again, because the server writes it when it stops.
     if config.master:
         ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
-        by_name = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
+        by_name = {name: f"{bracket_ipv6(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
         if record is not None:
             group_record.write(config, dataclasses.replace(record, masters=record.masters | by_name))
         save_addresses(config, list(by_name.values()))
     else:  # a node does not know the masters by name; they usually share one port
         known_ports = dict.fromkeys(each.rpartition(":")[2] for each in known_addresses(config))
-        listed = save_addresses(config, [f"{bracketed(ip)}:{port}" for ip in moved.values() for port in known_ports])
+        listed = save_addresses(config, [f"{bracket_ipv6(ip)}:{port}" for ip in moved.values() for port in known_ports])
         config = dataclasses.replace(config, join=listed[0])
     lifecycle.up_detached(startup.with_current_address(config, say), say)

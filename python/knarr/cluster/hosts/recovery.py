@@ -54,7 +54,9 @@ def require_lost_quorum(config: Config, record: Record | None, peer_list: list[s
     current = [each for each in found if record is None or record.group.admits(each.group)]
     problem = store_guard.local_problem(config)
     if working := next((each for each in current if each.ready), None):
-        is_outdated = problem is not None or (record is not None and peers.latest_after(record, current) is not None)
+        is_outdated = problem is not None or (
+            record is not None and peers.find_successor_peer(record, current) is not None
+        )
         hint = (
             store_guard.REPLACE_HINT
             if is_outdated

@@ -15,18 +15,18 @@ from knarr.cluster import lifecycle, startup, store_guard
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.admin_client import MEMBERS, call_at, send
 from knarr.cluster.api.group_record import Record
-from knarr.cluster.config import Config, settle, with_defaults
+from knarr.cluster.config import Config, resolve_config, with_defaults
 from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.join_request import (
     RESPONSE_SECONDS_MAX,
     JoinTarget,
-    cluster_settings,
+    fetch_cluster_settings,
     fetch_pinned_ca,
     find_ca,
     inherit_security,
     join_as_master,
     join_as_node,
-    save,
+    save_identity,
 )
 from knarr.cluster.hosts.membership import original_address
 from knarr.cluster.pki import rotation_state
@@ -36,7 +36,7 @@ from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import with_files_read
 from knarr.cluster.settings.validation import validate
-from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_of, supervisor_of
+from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_process, supervisor_of
 from knarr.cluster.waiting import Say
 
 MASTER_FIELDS = (
@@ -159,7 +159,7 @@ def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Sa
     )
     if follow_group(known, cluster, authority, say) or is_new:
         masters.save_addresses(known, [cluster.address])
-        if supervisor_of(known) is not None and (agent := role_of(known, "agent")) is not None:
+        if supervisor_of(known) is not None and (agent := role_process(known, "agent")) is not None:
             agent.end(STOP_SECONDS_MAX["agent"])  # its successor reads the list, and finds the pods
 
 
@@ -193,31 +193,35 @@ def replace_identity(
     config = startup.with_current_address(new_settings(known, cluster, master, given), say)
     lifecycle.stop_servers(known, say)  # the cluster does not replace a host that is alive
     if master:
-        security = cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
+        security = fetch_cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
         config = with_files_read(apply_settings(config, inherit_security(config, security)), say)
         files = join_as_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
     else:
         files = join_as_node(config, cluster.url, authority, cluster.token, given, say)
     config = apply_settings(config, files.settings)
-    if aside := store_replacement.set_aside(config):
+    if aside := store_replacement.move_store_and_keys_aside(config):
         say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
     known.paths.masters.unlink(missing_ok=True)
-    save(config, files)
+    save_identity(config, files)
     say(f"joined {cluster.url} again as {config.node_name}, a {config.role}")
     lifecycle.up_detached(config, say)
 
 
 def new_settings(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str, Any]) -> Config:
     """This host's settings in its new role. Raises Refusal."""
-    config = settle(known.data_dir, given)
-    lost = [each.field for each in SECURITY if each.key.endswith(("-config", "-file")) and is_lost(config, each.field)]
+    config = resolve_config(known.data_dir, given)
+    lost = [
+        each.field
+        for each in SECURITY
+        if each.key.endswith(("-config", "-file")) and is_inherited_file_missing(config, each.field)
+    ]
     config = with_defaults(config, lost if master else MASTER_FIELDS)  # a master inherits the lost files again
     config = dataclasses.replace(config, role="master" if master else "node", join=cluster.address)
     lifecycle.refuse_abandoning_pods(config)
     return validate(config)
 
 
-def is_lost(config: Config, field: str) -> bool:
+def is_inherited_file_missing(config: Config, field: str) -> bool:
     path = getattr(config, field)
     return bool(path) and path.startswith(str(config.paths.pki)) and not os.path.exists(path)
 

@@ -16,27 +16,27 @@ from typing import Any
 from knarr.cluster import encryption, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, SnapshotContents, create_store
 from knarr.cluster.config import (
     Config,
     is_given,
     load,
+    resolve_config,
     resolve_data_dir,
     saved_settings,
-    settle,
     with_defaults,
     write_private,
 )
 from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.recovery import begin_group
-from knarr.cluster.pki.key_file import check_directory
+from knarr.cluster.pki.key_file import check_key_directory
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.status import master_status
-from knarr.cluster.supervision.processes import role_of, try_lock
+from knarr.cluster.supervision.processes import role_process, try_lock
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
@@ -60,24 +60,24 @@ def restore_snapshot(
     config, files = restored_settings(directory, contents, given)
     if before is not None:
         config = startup.with_current_address(config, say)
-    check_directory(config)
+    check_key_directory(config)
     paths, there = config.paths, config.paths.data_dir.exists()
     make_data_dir(paths)
     fresh = not any(paths.data_dir.iterdir())
     make_directory(paths.pki, 0o700)  # first, because it marks the directory as a cluster's
     lock, scratch = try_lock(config), paths.run / "restored"
     try:
-        if lock is None or role_of(config, "server") is not None:
+        if lock is None or role_process(config, "server") is not None:
             raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
         former = peers.peer_addresses(before) if before else []
         found = require_stopped_masters(config, before is not None, contents, former, say)
         record, known = group_record.read(before or config), contents.about.get("masters", [])
         if not any(each.ready for each in found):  # If the old cluster still works, this host becomes a separate copy.
             former = [*former, *known]
-        new_id = unpack(config, file, identities, contents, scratch)
+        new_id = unpack_store(config, file, identities, contents, scratch)
         earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)
         group = group_record.successor(new_id, *earlier, *(each.group for each in found))
-        if aside := store_replacement.set_aside(before or config):
+        if aside := store_replacement.move_store_and_keys_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
         for name, content in files.items():
             write_private(paths.data_dir / name, content)
@@ -104,7 +104,7 @@ def restore_snapshot(
 
 
 def require_stopped_masters(
-    config: Config, in_place: bool, contents: Contents, fellows: list[str], say: Say
+    config: Config, in_place: bool, contents: SnapshotContents, fellows: list[str], say: Say
 ) -> list[peers.Peer]:
     """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
     them. A restore on an unknown host only makes a separate copy of the cluster."""
@@ -121,7 +121,9 @@ def require_stopped_masters(
     return found
 
 
-def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Contents, scratch: Path) -> str:
+def unpack_store(
+    config: Config, file: Path, identities: Sequence[bytes], contents: SnapshotContents, scratch: Path
+) -> str:
     """Create the new store in `scratch`, before anything is replaced. Returns its group's id. Raises Refusal."""
     shutil.rmtree(scratch, ignore_errors=True)
     scratch.unlink(missing_ok=True)  # an earlier release left a file there
@@ -133,13 +135,15 @@ def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Co
     return create_store(file, scratch / "store", scratch / "data", config.node_name, config.member_address, skipped)
 
 
-def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:
+def restored_settings(
+    directory: str, contents: SnapshotContents, given: Mapping[str, Any]
+) -> tuple[Config, dict[str, bytes]]:
     """The settings and files to restore. Flags override the snapshot, which overrides this host. Raises Refusal."""
     values = {**contents.about["settings"], **{name: value for name, value in given.items() if is_given(value)}}
     own = {each.key: each.field for each in SECURITY if each.field in values}
     saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))
     saved = {key: value for key, value in saved.items() if key not in own}
-    bare = settle(directory, {name: value for name, value in values.items() if name not in own.values()})
+    bare = resolve_config(directory, {name: value for name, value in values.items() if name not in own.values()})
     inherited, files = security.inherit(with_defaults(bare, [each.field for each in SECURITY]), saved)
-    config = with_defaults(settle(directory, values | inherited), store_settings.ETCD_FIELDS)
+    config = with_defaults(resolve_config(directory, values | inherited), store_settings.ETCD_FIELDS)
     return validate(config), files | {name: contents.files[name] for name in KEYS}

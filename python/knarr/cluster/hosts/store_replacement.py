@@ -14,7 +14,7 @@ from knarr.cluster.settings import declarations
 from knarr.kits.system.paths import make_directory, sync_directory
 
 
-def set_aside(config: Config) -> Path | None:
+def move_store_and_keys_aside(config: Config) -> Path | None:
     """Empty `store` and `pki`, except for files that a setting names. Returns where their contents are now; None if
     there were none. The record stays, so that a master does not start until it has a store again. Raises OSError."""
     paths = config.paths

@@ -19,7 +19,7 @@ from knarr.cluster.config import write_private
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.pki.repair_hints import repair_hint
 from knarr.cluster.refusal import Refusal
-from knarr.kits.crypto.certificates import CLOCK_SKEW, certificate_of, pem_of
+from knarr.kits.crypto.certificates import CLOCK_SKEW, parse_certificate, pem_of
 
 AUTHORITY_DAYS = 3650
 P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
@@ -36,7 +36,7 @@ class DerivedAuthority:
 
     def certificate(self, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
         key = derived_key(authority_key, self.label)
-        return self_signed(self.name, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
+        return self_signed_authority(self.name, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
 
     def ensure(
         self,
@@ -50,16 +50,16 @@ class DerivedAuthority:
         with suppress(FileNotFoundError, ValueError):  # a missing or damaged one is created again
             present = x509.load_pem_x509_certificates(path.read_bytes())
         desired: list[x509.Certificate] = []
-        for each in (self.certificate(authority, authority_key), *map(certificate_of, also_trusted)):
-            if not any(_is_same(each, other) for other in desired):
+        for each in (self.certificate(authority, authority_key), *map(parse_certificate, also_trusted)):
+            if not any(_is_same_authority(each, other) for other in desired):
                 # Keep the existing copy, because the store closes its connections when a CA disappears.
-                desired.append(next((other for other in present if _is_same(each, other)), each))
+                desired.append(next((other for other in present if _is_same_authority(each, other)), each))
         if desired != present:
             write_private(path, "".join(map(pem_of, desired)).encode())
         return desired[0], derived_key(authority_key, self.label)
 
 
-def _is_same(one: x509.Certificate, other: x509.Certificate) -> bool:
+def _is_same_authority(one: x509.Certificate, other: x509.Certificate) -> bool:
     return covers(one, other) and covers(other, one)
 
 
@@ -78,7 +78,7 @@ def extend_validity(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey
     name = str(authority.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
     not_before = min(authority.not_valid_before_utc, now - CLOCK_SKEW)
     not_after = max(authority.not_valid_after_utc, now + datetime.timedelta(days=AUTHORITY_DAYS))
-    return self_signed(name, key, not_before, not_after)
+    return self_signed_authority(name, key, not_before, not_after)
 
 
 # Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
@@ -98,7 +98,7 @@ def derived_key(authority_key: ec.EllipticCurvePrivateKey, label: bytes) -> ec.E
     return ec.derive_private_key(int.from_bytes(derived) % (P256_ORDER - 1) + 1, ec.SECP256R1())
 
 
-def self_signed(
+def self_signed_authority(
     common_name: str, key: ec.EllipticCurvePrivateKey, not_before: datetime.datetime, not_after: datetime.datetime
 ) -> x509.Certificate:
     """The certificate of a CA."""
@@ -144,14 +144,14 @@ def signed_authority(
 
 def read_certificate(path: Path) -> x509.Certificate:
     try:
-        return x509.load_pem_x509_certificate(_content(path))
+        return x509.load_pem_x509_certificate(_read_file(path))
     except ValueError:
         raise Refusal(f"{path} is damaged: it contains no certificate", repair_hint(path)) from None
 
 
 def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
     try:
-        key = serialization.load_pem_private_key(_content(path), None)
+        key = serialization.load_pem_private_key(_read_file(path), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -159,7 +159,7 @@ def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def _content(path: Path) -> bytes:
+def _read_file(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except FileNotFoundError:

@@ -34,7 +34,7 @@ def renewable_problem(config: Config) -> Refusal | None:
 def check_node_files(config: Config) -> None:
     """Raises Refusal if a node's files are unusable, whatever the clock says. Raises OSError."""
     pki = config.paths.pki
-    trusted = x509.load_pem_x509_certificates(bundle(pki).encode())
+    trusted = x509.load_pem_x509_certificates(read_ca_bundle(pki).encode())
     for name in NODE_FILES:
         certificate = _read_key_pair(pki, name)
         if not any(is_issued_by(certificate, each) for each in trusted):
@@ -43,7 +43,7 @@ def check_node_files(config: Config) -> None:
 
 def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     """A master's CA and its key. Raises Refusal, OSError."""
-    trusted, key = bundle(pki), read_key(pki / "ca.key")
+    trusted, key = read_ca_bundle(pki), read_key(pki / "ca.key")
     try:
         return authority_of(trusted, key), key
     except ValueError:
@@ -102,7 +102,7 @@ def _check_renewable(config: Config) -> None:
         raise Refusal(f"{path} is missing or empty", RENEW)
 
 
-def bundle(pki: Path) -> str:
+def read_ca_bundle(pki: Path) -> str:
     """The trusted CAs (PEM), from the rotation state if there is one, otherwise from ca.crt."""
     if (state := rotation_state.read_local(pki)) is not None:
         return keyring.bundle_of(pki, state)

@@ -30,13 +30,13 @@ from knarr.cluster.pki import credentials, keyring, kubeconfig, raft_ca
 from knarr.cluster.pki.authorities import AUTHORITY_DAYS, FRONT_PROXY, RAFT, extend_validity
 from knarr.cluster.pki.authorities import read_certificate as read_certificate
 from knarr.cluster.pki.authorities import read_key as read_key
-from knarr.cluster.pki.authorities import self_signed as self_signed
+from knarr.cluster.pki.authorities import self_signed_authority as self_signed
 from knarr.cluster.pki.repair_hints import RENEW, repair_hint
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import (
     CLOCK_SKEW,
     LEAF_DAYS,
-    Leaf,
+    CertificateSpec,
     general_names,
     host_of,
     is_issued_by,
@@ -55,7 +55,7 @@ CHAINED_CERTIFICATES = ("apiserver", "kubelet", "kubelet-client")
 CLUSTER_MARKERS = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
 
 
-def leaves(config: Config) -> list[Leaf]:
+def master_certificate_specs(config: Config) -> list[CertificateSpec]:
     """The certificates of a master that the cluster's CA signs."""
     serving = (
         "localhost",
@@ -72,16 +72,18 @@ def leaves(config: Config) -> list[Leaf]:
         *([config.control_plane_endpoint.rpartition(":")[0]] if config.control_plane_endpoint else []),
     )
     of_host = [
-        Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
-        Leaf("admin", "kubernetes-admin", "system:masters"),
-        Leaf("controllers", "system:kube-controller-manager"),
-        Leaf("proxy", "system:kube-proxy"),
-        Leaf("agent", f"system:node:{config.node_name}", "system:nodes"),
-        Leaf("kubelet", f"system:node:{config.node_name}", "system:nodes", (config.node_name, config.node_ip)),
+        CertificateSpec("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
+        CertificateSpec("admin", "kubernetes-admin", "system:masters"),
+        CertificateSpec("controllers", "system:kube-controller-manager"),
+        CertificateSpec("proxy", "system:kube-proxy"),
+        CertificateSpec("agent", f"system:node:{config.node_name}", "system:nodes"),
+        CertificateSpec(
+            "kubelet", f"system:node:{config.node_name}", "system:nodes", (config.node_name, config.node_ip)
+        ),
     ]
     return [
-        Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
-        *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
+        CertificateSpec("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
+        *([member_certificate_spec(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
         *(replace(leaf, host=host_identity(config)) for leaf in of_host),
     ]
 
@@ -94,9 +96,9 @@ def host_identity(config: Config) -> str:
     return host if name == config.node_name and joined.isdecimal() else ""
 
 
-def member_leaf(config: Config, file: str) -> Leaf:
+def member_certificate_spec(config: Config, file: str) -> CertificateSpec:
     """A master's certificate for the Raft port."""
-    return Leaf(file, f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True)
+    return CertificateSpec(file, f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True)
 
 
 def ensure(config: Config, anew: bool = False) -> None:
@@ -104,7 +106,7 @@ def ensure(config: Config, anew: bool = False) -> None:
     master's certificates is requested."""
     folder = config.paths.pki
     make_directory(folder, 0o700)
-    rotation = keyring.apply(folder, config.master)
+    rotation = keyring.apply_local_state(folder, config.master)
     if not config.master:
         credentials.check_node_files(config)
         if rotation is not None:
@@ -115,19 +117,19 @@ def ensure(config: Config, anew: bool = False) -> None:
     authority, authority_key = ensure_authority(folder)
     ensure_token_key(folder)
     if is_new and not config.store:
-        raft_ca.require(config)
+        raft_ca.require_raft_ca(config)
     if not raft_ca.is_migrating(config):
         raft_ca.remove_legacy_certificate(config)
     if not host_identity(config):  # a master that did not join is the first, was restored, or was renamed
         write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
-    for leaf in leaves(config):
-        ensure_leaf(folder, leaf, authority, authority_key, anew)
+    for leaf in master_certificate_specs(config):
+        ensure_certificate(folder, leaf, authority, authority_key, anew)
     for name in CHAINED_CERTIFICATES if rotation else ():
         keyring.attach_chain(folder / f"{name}.crt", rotation)
     raft_authority, raft_key = RAFT.ensure(
         folder, authority, authority_key, rotation.raft_authorities if rotation else ()
     )
-    ensure_leaf(folder, member_leaf(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
+    ensure_certificate(folder, member_certificate_spec(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
     ensure_front_proxy(folder, authority, authority_key, anew, rotation.front_proxy_authorities if rotation else ())
     kubeconfig.write_all(config)
 
@@ -151,7 +153,7 @@ def extend_authority(folder: Path) -> None:
     """Make a master's CA valid at the present time, as after a first start with a wrong clock. Raises Refusal."""
     authority, key = credentials.signing_authority(folder)
     if (longer := extend_validity(authority, key)) != authority:
-        trusted = x509.load_pem_x509_certificates(credentials.bundle(folder).encode())
+        trusted = x509.load_pem_x509_certificates(credentials.read_ca_bundle(folder).encode())
         text = "".join(pem_of(longer if each == authority else each) for each in trusted)
         write_private(folder / "ca.crt", text.encode())
 
@@ -166,7 +168,7 @@ def ensure_front_proxy(
     """The certificate with which a master tells aggregated API servers who the user is. The cluster's CA must not sign
     it: whoever may get a client certificate could then claim to be anybody."""
     issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
-    ensure_leaf(folder, Leaf("front-proxy-client", "front-proxy-client"), issuer, key, anew)
+    ensure_certificate(folder, CertificateSpec("front-proxy-client", "front-proxy-client"), issuer, key, anew)
 
 
 def require_new_cluster(folder: Path, missing: Path) -> None:
@@ -189,9 +191,9 @@ def ensure_token_key(folder: Path) -> None:
         write_private(public, text)
 
 
-def ensure_leaf(
+def ensure_certificate(
     folder: Path,
-    leaf: Leaf,
+    leaf: CertificateSpec,
     authority: x509.Certificate,
     authority_key: ec.EllipticCurvePrivateKey,
     anew: bool = False,
@@ -211,7 +213,7 @@ def ensure_leaf(
 
 
 def is_current(
-    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, leaf: Leaf, authority: x509.Certificate
+    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, leaf: CertificateSpec, authority: x509.Certificate
 ) -> bool:
     """Whether a certificate still matches `leaf`, this key and this CA, and has more than a third of its lifetime
     left."""

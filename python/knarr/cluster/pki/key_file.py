@@ -37,7 +37,7 @@ def check_key_file(config: Config) -> None:
         f"copy it from another master, or {JOIN_AS_MASTER}" if can_join else encryption_file.HINT
     ):
         file.load()
-    check_directory(config)
+    check_key_directory(config)
 
 
 def key_file_problem(config: Config) -> Refusal | None:
@@ -48,7 +48,7 @@ def key_file_problem(config: Config) -> Refusal | None:
     return None
 
 
-def check_directory(config: Config) -> None:
+def check_key_directory(config: Config) -> None:
     """Raises Refusal if the key file's directory is missing. It is not created, as it may be an absent mount."""
     directory = key_file(config).path.parent
     if directory != config.paths.pki and not directory.is_dir():

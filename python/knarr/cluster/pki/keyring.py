@@ -42,14 +42,14 @@ from knarr.cluster.pki.rotation_state import (
 from knarr.kits.crypto.certificates import (
     CLOCK_SKEW,
     authority_of,
-    certificate_of,
     is_issued_by,
     make_key,
+    parse_certificate,
     pem_of,
     pem_of_key,
     pem_of_public_key,
 )
-from knarr.kits.crypto.pem import blocks
+from knarr.kits.crypto.pem import pem_blocks
 
 CHAIN_MAX = 4  # How many rotations a client of the first CA survives. rustls follows at most six intermediates.
 SEAL_LABEL = b"knarr rotation seal 1"
@@ -73,7 +73,7 @@ def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rota
         stage=TRUSTED,
         started=int(time.time()),
         keys=list(keys),
-        authorities=blocks(bundle),
+        authorities=pem_blocks(bundle),
         token_keys=[pem_of_public_key(read_key(pki / "sa.key"))],
         raft_authorities=[],
         front_proxy_authorities=[],
@@ -97,9 +97,9 @@ def _with_new_authority(
 ) -> Rotation:
     now = datetime.datetime.now(datetime.UTC)
     name, start = f"kubernetes@{state.serial}", now - CLOCK_SKEW  # verifiers tell the CAs of a chain by their names
-    new = authorities.self_signed(name, key, start, now + datetime.timedelta(days=authorities.AUTHORITY_DAYS))
+    new = authorities.self_signed_authority(name, key, start, now + datetime.timedelta(days=authorities.AUTHORITY_DAYS))
     link = authorities.signed_authority(name, key, start, old.not_valid_after_utc, old.subject, old_key)
-    links = [each for each in state.chain if certificate_of(each).not_valid_after_utc > now]
+    links = [each for each in state.chain if parse_certificate(each).not_valid_after_utc > now]
     pairs = ((old, old_key), (new, key))
     return replace(
         state,
@@ -154,7 +154,7 @@ def verify_state(pki: Path, document: str) -> Rotation:
     state, fields = parse(document), json.loads(document)
     with suppress(KeyError, TypeError, AttributeError):
         trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
-        for link in map(certificate_of, reversed(state.chain)):
+        for link in map(parse_certificate, reversed(state.chain)):
             trusted += [link] if any(is_issued_by(link, each) for each in trusted) else []
         signature, message = base64.b64decode(fields["signature"]), SIGNATURE_PREFIX + fields["state"].encode()
         for key in (each.public_key() for each in trusted):
@@ -165,7 +165,7 @@ def verify_state(pki: Path, document: str) -> Rotation:
     raise ValueError("the cluster's CA has not signed it")
 
 
-def adopt(pki: Path, document: str, is_master: bool) -> None:
+def save_state_if_newer(pki: Path, document: str, is_master: bool) -> None:
     """Save a document if it is newer than this host's. Raises ValueError if it is invalid, MissedKeyError, OSError."""
     state, before = verify_state(pki, document), read_local(pki)
     if before is not None and before.serial >= state.serial:
@@ -173,7 +173,7 @@ def adopt(pki: Path, document: str, is_master: bool) -> None:
     if is_master and (lacking := _unlisted_key_files(pki, state)):
         is_behind = {"ca.key": (state.authorities, "ca.crt"), "sa.key": (state.token_keys, "sa.pub")}
         listed, file = is_behind[lacking[0]]
-        if listed[0] not in blocks((pki / file).read_text()):
+        if listed[0] not in pem_blocks((pki / file).read_text()):
             raise MissedKeyError(f"the cluster has replaced {lacking[0]} while this master was away")
         raise ValueError(f"it is older than {pki / lacking[0]}")
     write_private(pki / FILE, document.encode())
@@ -183,7 +183,7 @@ def _public_keys(state: Rotation) -> dict[str, list[object]]:
     """The trusted public keys, by the file name of their private key."""
     return {
         "sa.key": [load_pem_public_key(each.encode()) for each in state.token_keys],
-        "ca.key": [certificate_of(each).public_key() for each in state.authorities],  # Last: it unseals the others.
+        "ca.key": [parse_certificate(each).public_key() for each in state.authorities],  # Last: it unseals the others.
     }
 
 
@@ -192,7 +192,7 @@ def _unlisted_key_files(pki: Path, state: Rotation) -> list[str]:
     return [file for file, listed in _public_keys(state).items() if read_key(pki / file).public_key() not in listed]
 
 
-def apply(pki: Path, is_master: bool) -> Rotation | None:
+def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
     """Write the CAs and keys of this host's copy of the state, and return it. Each write leaves usable files. Raises
     Refusal, OSError."""
     state = read_local(pki)
@@ -219,7 +219,7 @@ def bundle_of(pki: Path, state: Rotation) -> str:
         present = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
 
     def kept(block: str) -> str:
-        listed = certificate_of(block)
+        listed = parse_certificate(block)
         longer = (each for each in present if authorities.covers(each, listed) and not authorities.covers(listed, each))
         return next(map(pem_of, longer), block)
 
@@ -237,18 +237,18 @@ def _unseal(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[
 
 def attach_chain(path: Path, state: Rotation | None) -> None:
     """Append the cross-signed CAs to a certificate file, so that clients of earlier CAs trust it."""
-    leaf, chain = blocks(path.read_text())[0], state.chain if state else []
-    issuer = certificate_of(leaf).issuer
-    start = next((at for at, link in enumerate(chain) if certificate_of(link).subject == issuer), len(chain))
+    leaf, chain = pem_blocks(path.read_text())[0], state.chain if state else []
+    issuer = parse_certificate(leaf).issuer
+    start = next((at for at, link in enumerate(chain) if parse_certificate(link).subject == issuer), len(chain))
     write_if_changed(path, "".join((leaf, *chain[start:])))
 
 
 def without_retired(bundle: str, state: Rotation) -> str:
     """Remove the retired CAs from a bundle. They are matched by key, because each master signs its own copy."""
-    retired = [certificate_of(each).public_key() for each in state.retired]
-    for block in blocks(bundle):
+    retired = [parse_certificate(each).public_key() for each in state.retired]
+    for block in pem_blocks(bundle):
         with suppress(ValueError):
-            if certificate_of(block).public_key() in retired:
+            if parse_certificate(block).public_key() in retired:
                 bundle = bundle.replace(block, "").replace(block.rstrip(), "")
     return bundle
 

@@ -6,7 +6,7 @@ import base64
 from pathlib import Path
 
 from knarr.cluster.api.masters import known_addresses
-from knarr.cluster.config import Config, bracketed, write_private
+from knarr.cluster.config import Config, bracket_ipv6, write_private
 from knarr.cluster.refusal import Refusal
 
 
@@ -21,20 +21,24 @@ def write_all(config: Config) -> None:
     write_admin(config)
     if config.kubeconfig:
         elsewhere = config.control_plane_endpoint
-        write(config, Path(config.kubeconfig), f"server: {f'https://{elsewhere}' if elsewhere else config.server_url}")
+        write_embedded(
+            config, Path(config.kubeconfig), f"server: {f'https://{elsewhere}' if elsewhere else config.server_url}"
+        )
 
 
 def write_admin(config: Config) -> None:
     """The administrator's kubeconfig on this host. With a single master it contains that master's address, otherwise
     this host's forwarder."""
     several = len(known_addresses(config)) > 1
-    write(config, config.paths.admin_kubeconfig, forwarder_lines(config) if several else f"server: {config.server_url}")
+    write_embedded(
+        config, config.paths.admin_kubeconfig, forwarder_lines(config) if several else f"server: {config.server_url}"
+    )
 
 
 def forwarder_lines(config: Config) -> str:
     """The `cluster` lines for a connection through this host's forwarder. All masters have 127.0.0.1 and localhost in
     their certificates."""
-    server = f"server: https://{bracketed(config.forwarder_host)}:{config.forwarder_port}"
+    server = f"server: https://{bracket_ipv6(config.forwarder_host)}:{config.forwarder_port}"
     return server if config.forwarder_host == "127.0.0.1" else f"{server}\n    tls-server-name: localhost"
 
 
@@ -44,7 +48,7 @@ def write_role(config: Config, role: str, server: str) -> None:
     write_text(config.paths.kubeconfig(role), render(server, "certificate-authority: pki/ca.crt", role, files))
 
 
-def write(config: Config, path: Path, server: str) -> None:
+def write_embedded(config: Config, path: Path, server: str) -> None:
     """The administrator's kubeconfig with embedded certificates, so that it can be copied alone."""
 
     def embedded(name: str) -> str:

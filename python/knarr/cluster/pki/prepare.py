@@ -18,8 +18,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from knarr.cluster.api import masters
-from knarr.cluster.child import in_child
-from knarr.cluster.config import Config, bracketed, saved_settings, write_private
+from knarr.cluster.child import run_in_child
+from knarr.cluster.config import Config, bracket_ipv6, saved_settings, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.waiting import wait_until
@@ -49,7 +49,7 @@ def prepare(config: Config) -> None:
     try:
         with lock_directory(paths.data_dir):
             forget_previous_address(config)
-            in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
+            run_in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
             config.save()
     except BaseException as cause:  # This includes KeyboardInterrupt.
         if fresh:
@@ -63,7 +63,7 @@ def forget_previous_address(config: Config) -> None:
     """Drop a single master's old address, which would otherwise look like a second master."""
     saved = saved_settings(config.data_dir)
     if config.master and saved and saved["node_ip"] != config.node_ip:
-        previous = f"{bracketed(saved['node_ip'])}:{saved.get('port')}"
+        previous = f"{bracket_ipv6(saved['node_ip'])}:{saved.get('port')}"
         if masters.known_addresses(config) == [previous]:
             config.paths.masters.unlink()
 
@@ -156,20 +156,20 @@ def certificates_current(config: Config) -> bool:
         stamp = json.loads((config.paths.pki / STAMP).read_bytes())
         age = time.time() - stamp["at"]
         same = stamp["version"] == STAMP_VERSION and stamp["for"] == repr(config)
-        return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == digests(config))
+        return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == credential_digests(config))
     except (OSError, ValueError, KeyError, TypeError):
         return False
 
 
-def digests(config: Config) -> dict[str, str]:
+def credential_digests(config: Config) -> dict[str, str]:
     """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
     import hashlib  # in the child only, because it loads OpenSSL
 
     paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in CHECKED_SUFFIXES]
-    return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfigs(config)]}
+    return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfig_paths(config)]}
 
 
-def kubeconfigs(config: Config) -> list[Path]:
+def kubeconfig_paths(config: Config) -> list[Path]:
     if not config.master:
         return [config.paths.kubeconfig(role) for role in ("agent", "proxy")]
     roles = ("controllers", "agent", "proxy")
@@ -184,5 +184,5 @@ def ensure_certificates(config: Config) -> None:
     from knarr.cluster.pki import host_certificates
 
     host_certificates.ensure(config)
-    stamp = {"version": STAMP_VERSION, "for": repr(config), "at": time.time(), "files": digests(config)}
+    stamp = {"version": STAMP_VERSION, "for": repr(config), "at": time.time(), "files": credential_digests(config)}
     write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())

@@ -17,7 +17,7 @@ LEGACY_CERTIFICATE = "member"
 REQUIRED = "raft-ca.required"  # an empty file in pki: this master needs no legacy certificate any more
 
 
-def files(config: Config) -> tuple[str, ...]:
+def tls_files(config: Config) -> tuple[str, ...]:
     """The CA, certificate and key for the Raft port."""
     return _files(config.paths.pki, AUTHORITY, CERTIFICATE)
 
@@ -36,7 +36,7 @@ def is_migrating(config: Config) -> bool:
     return not config.store and not (config.paths.pki / REQUIRED).exists()
 
 
-def require(config: Config) -> None:
+def require_raft_ca(config: Config) -> None:
     """Accept only the Raft CA from now on. Raises OSError."""
     write_private(config.paths.pki / REQUIRED, b"")  # Write it first, so the next start can finish after a crash.
     remove_legacy_certificate(config)

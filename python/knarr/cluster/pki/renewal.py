@@ -17,7 +17,7 @@ from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
-from knarr.kits.crypto.certificates import LEAF_DAYS, host_of, is_issued_by, request
+from knarr.kits.crypto.certificates import LEAF_DAYS, create_signing_request, host_of, is_issued_by
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +48,13 @@ def renew(config: Config, due: bool) -> list[str]:
         if config.master:
             host_certificates.extend_authority(config.paths.pki)
             host_certificates.ensure(config, anew=not due)
-        elif not due or is_due(config):
+        elif not due or is_renewal_due(config):
             request_renewal(config)
             host_certificates.ensure(config)
     return sorted(path.stem for path in config.paths.pki.glob("*.crt") if path.read_bytes() != before.get(path))
 
 
-def is_due(config: Config) -> bool:
+def is_renewal_due(config: Config) -> bool:
     """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
     if not host_of(read_certificate(config.paths.pki / "proxy.crt")):
         return True
@@ -71,7 +71,7 @@ def has_current_issuer(config: Config) -> bool:
 
 def request_renewal(config: Config) -> None:
     folder: Path = config.paths.pki
-    requests = {name: request(read_key(folder / f"{name}.key")) for name in NODE_FILES}
+    requests = {name: create_signing_request(read_key(folder / f"{name}.key")) for name in NODE_FILES}
     if read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
         raise Refusal("this node's certificate has expired", f"set the clock if it is wrong; otherwise {JOIN_AGAIN}")
     with translate_api_errors("the cluster refuses"):

@@ -83,7 +83,7 @@ def read_local(pki: Path) -> Rotation | None:
     return parse(document) if document else None
 
 
-def is_switching(pki: Path) -> bool:
+def is_switching_keys(pki: Path) -> bool:
     """Whether the masters may have different private keys now, because this master can be one stage behind."""
     state = read_local(pki)
     return state is not None and state.stage in (TRUSTED, SIGNING)

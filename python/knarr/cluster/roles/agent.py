@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from knarr.agent.agent import Companion, CompanionTask
 
 
-def for_cluster(config: Config) -> None:
+def run_for_cluster(config: Config) -> None:
     """Run the node of this data directory until SIGTERM."""
     paths = config.paths
     dns = config.service_address(10)
@@ -53,8 +53,8 @@ def for_cluster(config: Config) -> None:
         client_ca=paths.pki / "ca.crt",
         pki_dir=paths.pki,
         renewal_failures=paths.renewal_failures,
-        labels=registration.labels(config.labels),
-        taints=registration.taints(config.initial_taints),
+        labels=registration.parse_labels(config.labels),
+        taints=registration.parse_taints(config.initial_taints),
         host_paths=config.real and is_primary(config),
         max_pods=config.max_pods,
         pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
@@ -63,7 +63,7 @@ def for_cluster(config: Config) -> None:
         system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
         cluster_domain=config.cluster_domain,
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
-        dns_stub_domains=node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
+        dns_stub_domains=node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
         volumes_path=Path(config.volumes_dir) if config.volumes_dir else None,
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
@@ -83,7 +83,7 @@ def for_cluster(config: Config) -> None:
                 log.warning("the kubeconfig could not be written", extra={"error": str(error)})
 
     async def follow_masters(_companion: Companion) -> None:
-        await masters.follow(config, on_masters)
+        await masters.watch_masters(config, on_masters)
 
     async def follow_group(_companion: Companion) -> None:
         await masters.follow_group(config, forwarder)
@@ -107,7 +107,7 @@ def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
         config.join,
         config.control_plane_endpoint,
         *masters.known_addresses(config),
-        *store_settings.members(config),
+        *store_settings.etcd_members(config),
     )
     servers = (urlsplit(f"//{each}") for each in named if each)
     return (("", config.port + 1), *((each.hostname, each.port or HTTPS_PORT) for each in servers if each.hostname))

@@ -15,7 +15,7 @@ from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
 
 
-def for_cluster(config: Config) -> None:
+def run_for_cluster(config: Config) -> None:
     """Run the controllers next to this machine's server until SIGTERM. Each key rotation stage restarts them."""
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
@@ -47,7 +47,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
     )
 
 
-def for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
+def run_for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
     """Run against the cluster in a kubeconfig. A Lease selects one of several instances."""
     from knarr.client.kubeconfig import ConfigError  # loads HTTP and TLS
     from knarr.controllers.runtime.lease import LostLease

@@ -48,7 +48,7 @@ class GroupWatch:
         self._saved: Record | None = None
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
-        self._announce()
+        self._announce_group()
         self._record_progress()
 
     def group(self) -> dict[str, Any]:
@@ -76,21 +76,21 @@ class GroupWatch:
             except OSError as error:  # such as too many open files
                 log.warning("could not check this master's group", extra={"error": str(error)})
 
-    def _announce(self) -> None:
+    def _announce_group(self) -> None:
         group = self._record.group
         self._gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
         if not self._config.store:
             group_record.write_label(self._config.paths.store, group)
 
-    def _update(self, **changes: Any) -> None:
+    def _update_record(self, **changes: Any) -> None:
         with self._lock:
             self._record = dataclasses.replace(self._record, **changes)
-            if self._record != self._saved and not self._is_deleted():
+            if self._record != self._saved and not self._is_data_dir_deleted():
                 with suppress(OSError):  # The disk may be full. An outdated record is still safe.
                     group_record.write(self._config, self._record)
                     self._saved = self._record
 
-    def _is_deleted(self) -> bool:
+    def _is_data_dir_deleted(self) -> bool:
         """Whether the whole data directory was deleted, in which case no write may recreate it."""
         paths = self._config.paths
         return not paths.config.exists() and not paths.config_copy.exists()
@@ -105,20 +105,22 @@ class GroupWatch:
         standing, members = self._store.standing(), self._store.members()[1]
         listed = {each["name"]: masters.api_address(each["address"]) for each in members if each["address"]}
         if self._config.store:  # etcd lists only the masters that run
-            self._update(masters=self._record.masters | listed)
+            self._update_record(masters=self._record.masters | listed)
             return
         # A new member replays the group's history, in which it is not a member at first.
         is_current = standing["serves"] or (not self._record.masters and self._config.node_name in listed)
         applied = max(self._record.applied, standing["applied"])
-        self._update(applied=applied, masters=listed if is_current else self._record.masters)
+        self._update_record(applied=applied, masters=listed if is_current else self._record.masters)
 
     def _check_store(self) -> None:
         standing = self._store.standing()
         if standing["removed"]:
-            self._update(removed=True)
+            self._update_record(removed=True)
             self._stop_serving(store_guard.removed_error())
         elif lost := standing.get("lostEntry"):
-            self._update(applied=lost)  # The next start then fails too, even if the other masters have forgotten.
+            self._update_record(
+                applied=lost
+            )  # The next start then fails too, even if the other masters have forgotten.
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
             self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
         else:
@@ -135,7 +137,7 @@ class GroupWatch:
     def _check_files(self) -> None:
         """Stop if the store's files were deleted. It would go on acknowledging writes that a restart loses."""
         config = self._config
-        if config.store or self._is_deleted():
+        if config.store or self._is_data_dir_deleted():
             return
         for _ in range(2):  # one listing may miss a file that is being renamed
             files = store_guard.StoreFiles.of(config)
@@ -144,11 +146,11 @@ class GroupWatch:
                 return
         self._gateway.set_ready("group", False)
         if not peers.peer_addresses(config):
-            self._rescue()
+            self._save_store_from_memory()
         message = f"files in {config.paths.store} were deleted or replaced while in use"
         self._stop_serving(Refusal(message, store_guard.repair_hint(config)))
 
-    def _rescue(self) -> None:
+    def _save_store_from_memory(self) -> None:
         """Memory has the last copy of the data. Saving a snapshot makes the store write its own files again."""
         copy = self._config.paths.run / "rescued"
         try:
@@ -183,12 +185,12 @@ class GroupWatch:
     def _observe_group(self, group: Group) -> None:
         own = self._record.group
         if group.succeeds(own):
-            self._update(superseded_by=group)
+            self._update_record(superseded_by=group)
             self._stop_serving(store_guard.superseded_error(self._record))
         elif group.id == own.id and group.founded > own.founded:  # this master had lost its record
-            self._update(group=group)
+            self._update_record(group=group)
             with suppress(OSError):  # the next start writes the label
-                self._announce()
+                self._announce_group()
 
     def _notify_stale_master(self, address: str) -> None:
         """Announce this group to a master of an earlier one, which may not know this address."""

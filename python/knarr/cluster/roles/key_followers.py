@@ -30,21 +30,21 @@ STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the 
 log = logging.getLogger(__name__)
 
 
-def _marker(config: Config, role: str) -> Path:
+def _serial_path(config: Config, role: str) -> Path:
     return config.paths.run / f"keys.{role}"
 
 
 def loaded_serial(config: Config, role: str) -> int:
     """The serial that a process of this master has loaded; 0 if none."""
     try:
-        return int(_marker(config, role).read_text())
+        return int(_serial_path(config, role).read_text())
     except (FileNotFoundError, ValueError):
         return 0
 
 
 def mark_loaded(config: Config, role: str, serial: int) -> None:
     if serial != loaded_serial(config, role):
-        write_private(_marker(config, role), str(serial).encode())
+        write_private(_serial_path(config, role), str(serial).encode())
 
 
 def apply_document(config: Config, document: str) -> None:
@@ -53,7 +53,7 @@ def apply_document(config: Config, document: str) -> None:
 
     with lock_directory(config.paths.data_dir):
         try:
-            keyring.adopt(config.paths.pki, document, config.master)
+            keyring.save_state_if_newer(config.paths.pki, document, config.master)
         except ValueError as error:
             log.warning("ignoring the Secret", extra={"secret": f"{NAMESPACE}/{SECRET}", "error": str(error)})
         except keyring.MissedKeyError as error:
@@ -88,7 +88,7 @@ class ServerFollower:
 
     def catch_up(self) -> None:
         """Load the state from the store, before the server listens. Raises MissedRotation."""
-        self._attempt(self._load)
+        self._try_step(self._load)
         self.raise_if_missed()
 
     def start(self, stop: threading.Event) -> None:
@@ -96,7 +96,7 @@ class ServerFollower:
 
         def run() -> None:
             while not stop.wait(POLL_SECONDS):
-                self._attempt(self._follow)
+                self._try_step(self._follow)
                 if self._missed is not None:
                     stop.set()
 
@@ -111,7 +111,7 @@ class ServerFollower:
         if self._thread is not None:
             self._thread.join(STOP_SECONDS_MAX)
 
-    def _attempt(self, step: Callable[[], None]) -> None:
+    def _try_step(self, step: Callable[[], None]) -> None:
         """A failure is logged once, and the next attempt repeats the step."""
         try:
             step()
@@ -124,7 +124,7 @@ class ServerFollower:
                 log.warning("could not follow the rotation of the keys", extra={"error": str(error)})
             self._failure = str(error)
 
-    def _document(self) -> str:
+    def _read_document(self) -> str:
         try:
             # any revision will do, so that the read never waits for a majority of the masters
             query = {"resourceVersion": "0"}
@@ -134,7 +134,7 @@ class ServerFollower:
         return rotation_state.document_in(secret)
 
     def _load(self) -> None:
-        document = self._document()
+        document = self._read_document()
         if document and document != self._seen and not _is_earlier(document, self._seen):
             apply_document(self._config, document)
             self._reload_certificates()

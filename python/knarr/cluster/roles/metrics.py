@@ -22,7 +22,7 @@ def master_metrics(config: Config) -> str:
     families = [
         gauge("knarr_controllers_up", "Whether this master's controllers responded.", int(controllers is not None)),
         process_metrics.certificates(process_metrics.certificate_expiry(paths.pki)),
-        *([] if config.store else store_disk(paths.store)),
+        *([] if config.store else store_disk_metrics(paths.store)),
     ]
     return text(families) + (controllers or "")
 
@@ -41,7 +41,7 @@ def read_controllers(path: Path) -> str | None:
     return body.decode() if head.endswith(b"Content-Length: %d" % len(body)) else None
 
 
-def store_disk(directory: Path) -> list[Family]:
+def store_disk_metrics(directory: Path) -> list[Family]:
     used = 0
     for file in directory.iterdir():
         with suppress(FileNotFoundError):  # a snapshot has replaced it

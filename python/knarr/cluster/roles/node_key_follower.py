@@ -68,7 +68,7 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
     if document == rotation_state.local_document(config.paths.pki) and _is_reported(config, companion):
         return
     if not config.master:
-        await asyncio.to_thread(_take_on_node, config, document)
+        await asyncio.to_thread(_apply_on_node, config, document)
     elif await asyncio.to_thread(_is_authentic, config, document):
         await _await_processes(config, rotation_state.parse(document).serial)
     state = rotation_state.read_local(config.paths.pki)
@@ -78,13 +78,13 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
     if state.stage != SIGNING:  # until that stage is over, some masters sign with the old key
         companion.credentials.renew_tokens(key_id(state.token_keys[0]))
     if state.stage == RENEWED and SERVICE_ACCOUNT in state.keys:
-        await companion.credentials.tokens_written(key_id(state.token_keys[0]))
+        await companion.credentials.wait_for_renewed_tokens(key_id(state.token_keys[0]))
     await companion.client.patch(
         NODES, config.node_name, {"metadata": {"annotations": {ANNOTATION: str(state.serial)}}}
     )
 
 
-def _take_on_node(config: Config, document: str) -> None:
+def _apply_on_node(config: Config, document: str) -> None:
     from knarr.cluster.pki import renewal
 
     apply_document(config, document)

@@ -13,7 +13,7 @@ from knarr.client.kubeconfig import ConfigError, connect
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
 from knarr.controllers.runtime.lease import Election, LostLease, lead
-from knarr.files.scheduler_file import configured
+from knarr.files.scheduler_file import create_with_config
 
 
 def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
@@ -31,7 +31,7 @@ def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
 async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
     """Raises ValueError for a wrong configuration."""
     client = HttpClient(connect(kubeconfig), user_agent="knarr-scheduler")
-    scheduler = configured(configuration, lambda text: RemoteScheduler(client.transport, text))
+    scheduler = create_with_config(configuration, lambda text: RemoteScheduler(client.transport, text))
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -25,7 +25,7 @@ from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
 from knarr.cluster.supervision import log_level, notify
-from knarr.cluster.supervision.processes import role_of
+from knarr.cluster.supervision.processes import role_process
 from knarr.errors import OpenError
 
 # How often the certificate files are checked.
@@ -41,7 +41,7 @@ def run(config: Config) -> None:
     paths = config.paths
     if not config.master:
         raise Refusal(f"{paths.data_dir} contains a node, not a master", "start it with `knarr up`")
-    running = role_of(config, "server")
+    running = role_process(config, "server")
     if running is not None and running.pid != os.getpid():
         raise Refusal(
             f"a server already runs on {paths.data_dir}", "check `knarr status`, or stop it with `knarr down`"
@@ -58,7 +58,7 @@ def run(config: Config) -> None:
     # The server calls the hooks only while it listens, and `watch` exists by then.
     hooks = HostHooks(
         metrics=lambda: master_metrics(config),
-        is_rotating_keys=lambda: rotation_state.is_switching(paths.pki),
+        is_rotating_keys=lambda: rotation_state.is_switching_keys(paths.pki),
         group=lambda: watch.group(),
         on_peer_group=lambda group: watch.on_peer_group(group),
         set_log_level=lambda level: log_level.override(config, level),
@@ -77,7 +77,7 @@ def run(config: Config) -> None:
     try:
         watch.start()
         keys.catch_up()
-        is_range_confirmed = service_range.confirm(server.local, config)
+        is_range_confirmed = service_range.confirm_service_cidr(server.local, config)
         server.start(options)
         keys.start(stop)
         is_migrated = finish_migration(server, config)
@@ -90,7 +90,7 @@ def run(config: Config) -> None:
             label_new_node(server, config, stop)
         while not stop.wait(POLL_SECONDS):
             is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
-            is_range_confirmed = is_range_confirmed or service_range.confirm(server.local, config)
+            is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
             if (now := certificate_mtimes(config)) != shown and try_reload(server, options):
                 shown = now
@@ -118,7 +118,7 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         pod_ranges=(config.cluster_cidr, config.node_prefix),
         scheduler_config=config.scheduler_config,
         member=None if config.store else member_options(config),
-        etcd=store_settings.connection(config) if config.store else None,
+        etcd=store_settings.etcd_connection_settings(config) if config.store else None,
         shares=store_settings.settings_for_joining(config),
         logs=log_config.log_settings(config),
         audit=audit.options(config),
@@ -128,7 +128,7 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         encrypt_new=not config.join,
         login=authentication.login_options(config, security.contents(config)),
         admission=admission.plugin_settings(config, security.contents(config)),
-        checkpoint=store_guard.checkpoint(config),
+        checkpoint=store_guard.required_checkpoint(config),
         quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
         host=hooks,
     )
@@ -151,7 +151,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
         return False
     try:
         with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again
-            raft_ca.require(config)
+            raft_ca.require_raft_ca(config)
     except (OSError, Refusal) as error:
         log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
         return False
@@ -168,7 +168,7 @@ def member_options(config: Config) -> dict[str, Any]:
     return {
         "name": config.node_name,
         "address": config.member_address,
-        "tls": raft_ca.files(config),
+        "tls": raft_ca.tls_files(config),
         "legacy_tls": raft_ca.legacy_files(config),
         "invitation": invitation,
         "addresses": {name: masters.member_address(address) for name, address in others.items()},

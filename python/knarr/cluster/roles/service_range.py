@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
 
 
-def confirm(local: Local, config: Config) -> bool:
+def confirm_service_cidr(local: Local, config: Config) -> bool:
     """Accept or revert a changed range. Returns False if the store cannot tell yet. Raises Refusal, OSError."""
     previous = config.previous_service_cidr
     if previous is None:

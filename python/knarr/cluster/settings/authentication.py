@@ -56,7 +56,7 @@ _STRINGS_AND_COMMENTS: Final = r"""(?s)'{3}.*?'{3}|"{3}.*?"{3}|'(?:\\.|[^\\'])*'
 def read_file(path: str) -> str:
     """An AuthenticationConfiguration as JSON. Raises KubeFileError."""
     file = kube_file.read(path, "AuthenticationConfiguration", _VERSIONS, _SHAPE)
-    for steps, problem in _problems(file.value):
+    for steps, problem in _check_configuration(file.value):
         raise file.error(steps, problem)
     text = json.dumps(file.value, sort_keys=True)
     try:
@@ -134,7 +134,7 @@ def login_options(config: Config, contents: Mapping[str, str]) -> tuple[bytes, S
     return json.dumps({"jwt": [provider]}).encode(), config.oidc_signing_algs or ("RS256",)
 
 
-def _problems(file: Object) -> Problems:
+def _check_configuration(file: Object) -> Problems:
     providers = file.get("jwt", [])
     if len(providers) > PROVIDERS_MAX:
         yield ("jwt",), f"must have at most {PROVIDERS_MAX} items"
@@ -191,7 +191,7 @@ def _check_issuer(steps: Steps, issuer: Object) -> Problems:
         yield (*steps, "audienceMatchPolicy"), "must be MatchAny for several audiences"
 
 
-def _claim_or_expression(steps: Steps, given: Object, *, required: bool) -> Problems:
+def _check_claim_or_expression(steps: Steps, given: Object, *, required: bool) -> Problems:
     if given.get("claim") and given.get("expression"):
         yield steps, "claim and expression cannot both be set"
     if required and not given.get("claim") and not given.get("expression"):
@@ -201,7 +201,7 @@ def _claim_or_expression(steps: Steps, given: Object, *, required: bool) -> Prob
 def _check_rules(steps: Steps, provider: Object) -> Problems:
     for index, rule in enumerate(provider.get("claimValidationRules", [])):
         place = (*steps, "claimValidationRules", index)
-        yield from _claim_or_expression(place, rule, required=True)
+        yield from _check_claim_or_expression(place, rule, required=True)
         for field, other in (("claim", "message"), ("expression", "requiredValue")):
             if rule.get(field) and rule.get(other):
                 yield (*place, other), f"cannot be combined with {field}"
@@ -214,7 +214,7 @@ def _check_mappings(steps: Steps, provider: Object) -> Problems:
     mappings = provider["claimMappings"]
     for part in ("username", "groups", "uid"):
         given = mappings.get(part, {})
-        yield from _claim_or_expression((*steps, part), given, required=part == "username")
+        yield from _check_claim_or_expression((*steps, part), given, required=part == "username")
         if given.get("expression") and "prefix" in given:
             yield (*steps, part, "prefix"), "cannot be combined with expression"
         if given.get("claim") and part != "uid" and "prefix" not in given:

@@ -39,7 +39,7 @@ class Url(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class S3Access:
     """The address and the credentials of an S3 server."""
 
     endpoint: str  # Empty for AWS.
@@ -94,7 +94,7 @@ def require_library() -> None:
         raise Refusal("S3 needs the Python package obstore, which is the extra knarr[s3]", hint)
 
 
-def load_access(values: Mapping[str, Any]) -> Access:
+def load_access(values: Mapping[str, Any]) -> S3Access:
     """Read the S3 settings. AWS's variables count only without a credentials file. Raises Refusal."""
     endpoint, region, credentials, ca = (values.get(name) or "" for name in FIELDS)
     if credentials:
@@ -113,7 +113,7 @@ def load_access(values: Mapping[str, Any]) -> Access:
     if ca and b"-----BEGIN CERTIFICATE-----" not in certificates:
         raise Refusal(f"--snapshot-s3-ca {ca} has no certificate", "name a file in PEM format")
     key_id, secret, token = keys
-    return Access(endpoint.rstrip("/"), region or DEFAULT_REGION, key_id, secret, token, certificates)
+    return S3Access(endpoint.rstrip("/"), region or DEFAULT_REGION, key_id, secret, token, certificates)
 
 
 def _read_keys(path: str) -> list[str]:

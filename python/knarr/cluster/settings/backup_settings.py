@@ -60,10 +60,10 @@ def require_space(config: Config, target: Path, size: int) -> None:
     else:
         needed[target] = size
     for path, count in needed.items():
-        require_free(path, count)
+        require_free_bytes(path, count)
 
 
-def require_free(path: Path, count: int) -> None:
+def require_free_bytes(path: Path, count: int) -> None:
     """Raises Refusal unless this many bytes are free there. Raises OSError."""
     if (free := shutil.disk_usage(path).free) < count:
         message = f"{path}: no space left: {free >> 10} KiB are free, and a snapshot needs {(count >> 10) + 1} KiB"

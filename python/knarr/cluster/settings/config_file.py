@@ -63,9 +63,9 @@ def default_path() -> str | None:
 def read(path: str, only: Setting | None = None) -> ConfigFile:
     """Read a file. With `only`, all other settings are skipped, even invalid ones. Raises Refusal."""
     found = ConfigFile(path)
-    for key_node, node in entries(path):
+    for key_node, node in read_entries(path):
         with locate_errors(path, key_node):
-            key = scalar("a key", key_node)
+            key = scalar_text("a key", key_node)
             if only is not None and nearest_key(key) != only.key:
                 continue
             section = section_entries(node) if key == SECTION else None
@@ -95,19 +95,19 @@ def section_entries(node: YamlNode) -> list[tuple[YamlNode, YamlNode]]:
 def add_entry(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> None:
     directory = os.path.dirname(found.path)
     with locate_errors(found.path, key_node):
-        key = prefix + scalar("a key", key_node)
+        key = prefix + scalar_text("a key", key_node)
         setting = setting_of(key)
         if setting.field in found.lines:
             raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
         found.lines[setting.field] = key_node.line
         if setting.type != "endpoints":
-            found.values[setting.field] = value_of(setting, node, directory)
+            found.values[setting.field] = parse_value(setting, node, directory)
             return
     endpoints = []
     for item in node.items if node.kind == "sequence" else [node]:
         with locate_errors(found.path, item):
             if not is_null(item):
-                endpoints.append(endpoint_of(setting, item, directory))
+                endpoints.append(parse_log_endpoint(setting, item, directory))
     found.values[setting.field] = tuple(endpoints) or (log_config.NONE,)
 
 
@@ -121,7 +121,7 @@ def data_dir(path: str | None) -> str | None:
     return None if path is None else read(path, only=declarations.DATA_DIR).values.get("data_dir")
 
 
-def entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
+def read_entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
     if path.startswith(("/dev/stdin", "/dev/fd/", "/proc/self/")) or Path(path).is_fifo():
         raise Refusal(f"{path} could not be read again at the next start", "name a regular file with --config")
     try:
@@ -165,14 +165,14 @@ def nearest_key(key: str, cutoff: float = 0.7) -> str | None:
     return FOREIGN_KEYS.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
 
 
-def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
+def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
     """The value that the flag would have. Relative paths start from `directory`."""
     if setting.type == "list":
-        return tuple(items_of(setting, node))
+        return tuple(parse_items(setting, node))
     if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):
-        return endpoint_of(setting, node, directory)
+        return parse_log_endpoint(setting, node, directory)
     key = documented_key(setting.key)
-    text = scalar(key, node)
+    text = scalar_text(key, node)
     if is_null(node) or not text:
         raise Refusal(f"{key} has no value", "give it one, or remove the line")
     if setting.type == "number":
@@ -189,20 +189,20 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
 
 
-def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:
+def parse_log_endpoint(setting: Setting, node: YamlNode, directory: str) -> str:
     """A receiver of logs, which is text as on the command line, or a mapping of `url` and options."""
     key = documented_key(setting.key)
     try:
         if node.kind != "mapping":
-            text = scalar(key, node)
+            text = scalar_text(key, node)
             return text if text == log_config.NONE else str(LogEndpoint.parse(text, directory))
         options = {}
         for name_node, value in node.entries:
-            name = scalar(f"a key of {key}", name_node)
+            name = scalar_text(f"a key of {key}", name_node)
             if name in options:
                 raise ValueError(f"{name} is given twice")
             # an unknown option is reported as such, whatever its value
-            options[name] = scalar(name, value) if name in ("url", *OPTIONS) and not is_null(value) else ""
+            options[name] = scalar_text(name, value) if name in ("url", *OPTIONS) and not is_null(value) else ""
         if "url" not in options:
             raise ValueError("url is missing")
         return str(LogEndpoint.create(options.pop("url"), options, directory))
@@ -210,23 +210,23 @@ def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:
         raise Refusal(f"{key}: {cause}", log_config.HINTS[setting.key]) from None
 
 
-def items_of(setting: Setting, node: YamlNode) -> list[str]:
+def parse_items(setting: Setting, node: YamlNode) -> list[str]:
     what = f"an item of {setting.key}"
     if node.kind != "mapping":
         nodes = node.items if node.kind == "sequence" else [node]
-        return [item for each in nodes if not is_null(each) for item in split_items(scalar(what, each))]
+        return [item for each in nodes if not is_null(each) for item in split_items(scalar_text(what, each))]
     if not setting.separator:
         raise Refusal(f"{setting.key} must be a list, not a mapping", f"write each item as `- {setting.metavar}`")
     items = {}
     for name_node, value in node.entries:
-        name = scalar(what, name_node)
+        name = scalar_text(what, name_node)
         if name in items:
             raise Refusal(f"{setting.key} names {name} twice", "remove one of them")
-        items[name] = f"{name}{setting.separator}{'' if is_null(value) else scalar(what, value)}"
+        items[name] = f"{name}{setting.separator}{'' if is_null(value) else scalar_text(what, value)}"
     return list(items.values())
 
 
-def scalar(what: str, node: YamlNode) -> str:
+def scalar_text(what: str, node: YamlNode) -> str:
     if node.kind != "scalar":
         raise Refusal(f"{what} must be a single value, not a list or mapping", SYNTAX_HINT)
     if node.tag and node.tag != "!" and not node.tag.startswith(YAML_TAG):

@@ -9,7 +9,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster.address import bracketed
+from knarr.cluster.address import bracket_ipv6
 from knarr.cluster.paths import Paths, write_private
 from knarr.cluster.settings import node_settings, parsing, registration
 from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
@@ -255,10 +255,10 @@ class Config:
         sticky=True,
     )
     labels: tuple[str, ...] = setting(
-        "list", "KEY=VALUE", "Initial labels of the Node.", default=(), separator="=", check=registration.labels
+        "list", "KEY=VALUE", "Initial labels of the Node.", default=(), separator="=", check=registration.parse_labels
     )
     taints: tuple[str, ...] = setting(
-        "list", "KEY=VALUE:EFFECT", "Initial taints of the Node.", default=(), check=registration.taints
+        "list", "KEY=VALUE:EFFECT", "Initial taints of the Node.", default=(), check=registration.parse_taints
     )
     max_pods: int = setting("number", "COUNT", "The most pods on this node.", default=110, check=parsing.check_max_pods)
     pod_max_pids: int = setting(
@@ -371,7 +371,7 @@ class Config:
     @property
     def server_url(self) -> str:
         """The URL of this host's server; on a node, of the one that it joined through."""
-        return f"https://{bracketed(self.node_ip)}:{self.port}" if self.master else f"https://{self.join}"
+        return f"https://{bracket_ipv6(self.node_ip)}:{self.port}" if self.master else f"https://{self.join}"
 
     @property
     def forwarder_host(self) -> str:
@@ -385,7 +385,7 @@ class Config:
     @property
     def member_address(self) -> str:
         """The address at which the other masters reach this one."""
-        return f"{bracketed(self.node_ip)}:{self.port + 1}"
+        return f"{bracket_ipv6(self.node_ip)}:{self.port + 1}"
 
     @property
     def admin_kubeconfig(self) -> str:

@@ -45,7 +45,7 @@ def parse_thresholds(items: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) -> dict[str, list[tuple[str, int]]]:
+def parse_stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) -> dict[str, list[tuple[str, int]]]:
     """DOMAIN=ADDRESS[:PORT] as the servers of each domain, in order. Raises Refusal."""
     found: dict[str, list[tuple[str, int]]] = {}
     for item in items:

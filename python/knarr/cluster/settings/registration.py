@@ -25,7 +25,7 @@ CONTROL_PLANE_TAINT = f"{CONTROL_PLANE}:NoSchedule"
 OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 
 
-def labels(given: Iterable[str]) -> dict[str, str]:
+def parse_labels(given: Iterable[str]) -> dict[str, str]:
     """KEY=VALUE as a Node's labels. Raises Refusal."""
     found = {}
     for text in given:
@@ -43,7 +43,7 @@ def labels(given: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def taints(given: Iterable[str]) -> list[dict[str, str]]:
+def parse_taints(given: Iterable[str]) -> list[dict[str, str]]:
     """KEY[=VALUE]:EFFECT as a Node's taints. Raises Refusal."""
     found = []
     for text in given:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
-from knarr.cluster.settings.setting import describe
+from knarr.cluster.settings.setting import describe_value
 
 READERS: Final = {
     "authentication_config": "knarr.cluster.settings.authentication:read_file",
@@ -35,7 +35,7 @@ def is_set(config: Config, field: str) -> bool:
 def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
     """The settings with the current contents of their files. Raises Refusal."""
     saved, entries = config.file_contents(), []
-    for field, path in _files(config).items():
+    for field, path in _file_paths(config).items():
         if (field, path) in saved and not os.path.lexists(path):
             say(f"warning: {path} is gone; using the content that it had at the last start")
             content = saved[field, path]
@@ -48,7 +48,7 @@ def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
 def contents(config: Config) -> dict[str, str]:
     """What the files contained at the last start, by field. Raises Refusal."""
     saved = config.file_contents()
-    return {field: saved.get((field, path)) or _read(field, path) for field, path in _files(config).items()}
+    return {field: saved.get((field, path)) or _read(field, path) for field, path in _file_paths(config).items()}
 
 
 def shared_settings(config: Config) -> dict[str, Any]:
@@ -99,7 +99,7 @@ def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any],
                 if key not in cluster
                 else "differs"
                 if field in READERS
-                else f"is {describe(cluster[key])}"
+                else f"is {describe_value(cluster[key])}"
             )
             raise Refusal(f"--{key} {has} in this cluster", "leave it out: a master inherits this setting")
         values[field] = cluster[key]
@@ -111,7 +111,7 @@ def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any],
     return values, files
 
 
-def _files(config: Config) -> dict[str, str]:
+def _file_paths(config: Config) -> dict[str, str]:
     return {field: getattr(config, field) for field in READERS if getattr(config, field)}
 
 

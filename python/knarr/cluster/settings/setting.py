@@ -50,7 +50,7 @@ def flag_of(field: str) -> str:
     return f"--{field.replace('_', '-')}"
 
 
-def describe(value: object) -> str:
+def describe_value(value: object) -> str:
     """A setting's value, for a message."""
     return (" and ".join(value) if isinstance(value, list | tuple) else str(value)) or "none"
 

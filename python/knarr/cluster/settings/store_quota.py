@@ -39,7 +39,7 @@ def lines(cluster: Mapping[str, Any]) -> list[str]:
     share = quota["used_bytes"] / quota["quota_bytes"]
     state = " (FULL)" if share >= 1 else " (NEARLY FULL)" if share > NEARLY_FULL else ""
     events = f"Events {quota['event_bytes'] // MIB} of {quota['event_bytes_max'] // MIB} MiB"
-    return [f"quota       {_format_usage(quota)}{state}, {_origin(quota)}; {events}"]
+    return [f"quota       {_format_usage(quota)}{state}, {_describe_origin(quota)}; {events}"]
 
 
 def problem(cluster: Mapping[str, Any]) -> Refusal | None:
@@ -50,7 +50,7 @@ def problem(cluster: Mapping[str, Any]) -> Refusal | None:
     name = quota["master"]
     more = f"raise --store-quota on {name}" if quota["is_set"] else f"give {name} more memory"
     return Refusal(
-        f"the store is full and accepts no new objects: {_format_usage(quota)}, {_origin(quota)}",
+        f"the store is full and accepts no new objects: {_format_usage(quota)}, {_describe_origin(quota)}",
         f"{more} and restart it, or stop the client that fills the store and delete its objects (docs/limits.md)",
     )
 
@@ -59,5 +59,5 @@ def _format_usage(quota: Mapping[str, Any]) -> str:
     return f"{quota['used_bytes'] // MIB} of {quota['quota_bytes'] // MIB} MiB"
 
 
-def _origin(quota: Mapping[str, Any]) -> str:
+def _describe_origin(quota: Mapping[str, Any]) -> str:
     return f"set on {quota['master']}" if quota["is_set"] else f"by the memory of {quota['master']}"

@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.cluster.child import in_child
+from knarr.cluster.child import run_in_child
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
 
@@ -22,12 +22,12 @@ FILES = ("store_ca", "store_cert", "store_key")
 ETCD_FIELDS = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
 
 
-def members(config: Config) -> list[str]:
+def etcd_members(config: Config) -> list[str]:
     """HOST:PORT of each member of the external etcd; empty for an embedded store."""
     return config.store.removeprefix(SCHEME).split(",") if config.store else []
 
 
-def refuse_move(directory: str, known: Mapping[str, Any], given: Mapping[str, Any]) -> None:
+def refuse_store_change(directory: str, known: Mapping[str, Any], given: Mapping[str, Any]) -> None:
     """Raises Refusal if --store would switch a cluster's kind of store. `known` has the saved settings, if any."""
     store = given.get("store")
     if not known or store is None or known.get("role") == "node":
@@ -44,7 +44,7 @@ def check(config: Config) -> None:
             if getattr(config, name) is not None:
                 raise Refusal(f"--{name.replace('_', '-')} needs --store", "name the etcd: --store etcd://HOST:PORT")
         return
-    found = [MEMBER.fullmatch(each) for each in members(config)]
+    found = [MEMBER.fullmatch(each) for each in etcd_members(config)]
     if not config.store.startswith(SCHEME) or not all(each and 0 < int(each[3]) < 65536 for each in found):
         raise Refusal(
             f"--store {config.store!r} is not an etcd", "use etcd://HOST:PORT, with a comma between several members"
@@ -69,11 +69,11 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def connection(config: Config) -> dict[str, Any]:
+def etcd_connection_settings(config: Config) -> dict[str, Any]:
     """The settings for `_core.Store.connect`."""
     client = None if config.store_cert is None else (config.store_cert, config.store_key)
     return {
-        "members": members(config),
+        "members": etcd_members(config),
         "tls": None if config.store_ca is None else (config.store_ca, client),
         "prefix": config.store_prefix,
         "cluster": config.store_cluster,
@@ -89,7 +89,7 @@ def check_etcd(config: Config) -> None:
         return
 
     # A new cluster has no id yet, so it owns no data in etcd.
-    asked = connection(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
+    asked = etcd_connection_settings(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
 
     def ask() -> None:
         from knarr import _core
@@ -99,7 +99,7 @@ def check_etcd(config: Config) -> None:
         except OSError as cause:
             raise Refusal(str(cause), HINT) from None
 
-    in_child(ask, "etcd could not be checked")
+    run_in_child(ask, "etcd could not be checked")
 
 
 HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"

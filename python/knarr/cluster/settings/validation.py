@@ -49,7 +49,7 @@ def validate(config: Config) -> Config:
         cluster_domain=parse_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )
-    node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
+    node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
     return config
 
 

@@ -13,7 +13,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
-from knarr.cluster.supervision.processes import role_of
+from knarr.cluster.supervision.processes import role_process
 
 DIRECTORY_SECONDS_MAX: Final = 10
 BUCKET_SECONDS_MAX: Final = 5
@@ -23,7 +23,7 @@ def status(config: Config) -> dict[str, Any] | None:
     """The state of this master's backups; None on a node."""
     if not config.master:
         return None
-    state, now, server = backup_state.read(config), time.time(), role_of(config, "server")
+    state, now, server = backup_state.read(config), time.time(), role_process(config, "server")
     last = state.backups[-1] if state.backups else None
     due = failure = None
     is_gone, prefix = False, backup_settings.bucket_prefix(config)

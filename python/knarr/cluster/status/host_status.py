@@ -13,7 +13,7 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import credentials, key_file, rotation_state
 from knarr.cluster.pki.authorities import read_certificate
-from knarr.cluster.pod_ranges import shortage
+from knarr.cluster.pod_ranges import range_shortage
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
@@ -29,7 +29,7 @@ START_HINT = "start it with `knarr up`"
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    roles = _roles(config)
+    roles = _describe_roles(config)
     readyz, why = admin_client.probe(config, "/readyz")
     ready = readyz == b"ok"
     members = json.loads(admin_client.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
@@ -37,7 +37,7 @@ def status(config: Config) -> dict[str, Any]:
     problems = {
         "reason": admin_client.why_not_ready(conditions) if ready else "the API server is not ready",
         "failingTasks": admin_client.failing_tasks(conditions),
-        "pressures": admin_client.pressures(conditions),
+        "pressures": admin_client.active_pressures(conditions),
     }
     node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
     cause = next(filter(None, _root_causes(config, roles["supervisor"]["running"])), None)
@@ -54,7 +54,7 @@ def status(config: Config) -> dict[str, Any]:
         **({"cause": {"message": cause.message, "hint": cause.hint}} if cause else {}),
         "roles": roles,
         "certificates": _expiry_dates(config),
-        **({"keyRotation": rotation.stage} if (rotation := _rotation(config)) else {}),
+        **({"keyRotation": rotation.stage} if (rotation := _read_rotation(config)) else {}),
         "members": members.get("members", []),
         "masters": master_status.status(config, members.get("members", [])) if ready else [],
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
@@ -64,7 +64,7 @@ def status(config: Config) -> dict[str, Any]:
         "security": security_status.compare(config, members.get("members", [])),
         "login": login_status.status(config),
         "backups": backup_status.status(config),
-        "podRangeShortage": shortage(config) if config.master and ready else None,
+        "podRangeShortage": range_shortage(config) if config.master and ready else None,
     }
 
 
@@ -78,7 +78,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         or store_quota.problem(found["cluster"])
         or _node_problem(found)
         or master_status.problem(found["masters"])
-        or _silent_members(found)
+        or _silent_member_problem(found)
         or security_status.problem(found["security"])
         or audit_status.problem(found["audit"])
         or encryption.status_problem(found["encryption"])
@@ -195,13 +195,13 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
     return None
 
 
-def _silent_members(found: dict[str, Any]) -> Refusal | None:
+def _silent_member_problem(found: dict[str, Any]) -> Refusal | None:
     """Reports masters whose API responds, but which send this leader no Raft messages."""
     lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
     return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
 
 
-def _roles(config: Config) -> dict[str, dict[str, Any]]:
+def _describe_roles(config: Config) -> dict[str, dict[str, Any]]:
     state = read_state(config)
     supervisor = Process.from_json(state.get("supervisor")) or next(
         iter(find_by_command_line("up", config.data_dir)), None
@@ -244,7 +244,7 @@ def _expiry_dates(config: Config) -> dict[str, str]:
     return dict(sorted(dates.items(), key=lambda item: item[1]))
 
 
-def _rotation(config: Config) -> rotation_state.Rotation | None:
+def _read_rotation(config: Config) -> rotation_state.Rotation | None:
     try:
         return rotation_state.read_local(config.paths.pki)
     except OSError:  # the check of the certificates reports it

@@ -10,7 +10,7 @@ from knarr.cluster.api.admin_client import CERTIFICATE_REJECTED, node_conditions
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.supervision.failures import last_log_line, saved_refusals
-from knarr.cluster.supervision.processes import containerd_of, read_state, role_of
+from knarr.cluster.supervision.processes import containerd_of, read_state, role_process
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
@@ -31,7 +31,7 @@ def await_ready(
     checked_at = time.monotonic()
 
     def processes() -> list[Process | None]:
-        return [supervisor, containerd_of(config), *(role_of(config, role) for role in config.processes)]
+        return [supervisor, containerd_of(config), *(role_process(config, role) for role in config.processes)]
 
     def wait(what: str, pending: Callable[[], str]) -> None:
         def cause() -> str:

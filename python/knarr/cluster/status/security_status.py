@@ -23,7 +23,7 @@ def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]
     if len(members) < 2:
         return {"differences": {}, "notCompared": []}
     with ThreadPoolExecutor(len(members)) as pool:
-        responses = pool.map(lambda member: _fingerprints(config, member), members)
+        responses = pool.map(lambda member: _fetch_fingerprints(config, member), members)
         found = dict(zip((member["name"] for member in members), responses, strict=True))
     ours = security.fingerprints(security.shared_settings(config))
     keys = {name: security.differing_keys(ours, theirs) for name, theirs in found.items() if theirs is not None}
@@ -48,7 +48,7 @@ def problem(compared: dict[str, Any]) -> Refusal | None:
     return None
 
 
-def _fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
+def _fetch_fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
     if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
         return None
     try:

@@ -24,7 +24,7 @@ BACKTRACE = re.compile(r"note: .*RUST_BACKTRACE|stack backtrace:|skipping backtr
 def saved_refusals(config: Config) -> dict[str, Refusal]:
     """The refusals by role name or UP; none if the file is damaged."""
     try:
-        entries = json.loads(_path(config).read_bytes())
+        entries = json.loads(_refusals_path(config).read_bytes())
         return {name: Refusal(str(message), str(hint)) for name, (message, hint) in entries.items()}
     except (OSError, ValueError, TypeError, AttributeError):
         return {}
@@ -53,7 +53,7 @@ def last_log_line(log: Path) -> str:
     return next((line.strip() for line in reversed(lines) if not BACKTRACE.match(line)), "its log is empty")
 
 
-def _path(config: Config) -> Path:
+def _refusals_path(config: Config) -> Path:
     return config.paths.run / "refusals.json"
 
 
@@ -61,6 +61,6 @@ def _write(config: Config, refusals: dict[str, Refusal]) -> None:
     with suppress(OSError):
         if refusals:
             entries = {name: [each.message, each.hint] for name, each in refusals.items()}
-            write_private(_path(config), json.dumps(entries).encode())
+            write_private(_refusals_path(config), json.dumps(entries).encode())
         else:
-            _path(config).unlink(missing_ok=True)
+            _refusals_path(config).unlink(missing_ok=True)

@@ -14,7 +14,9 @@ from knarr.cluster.pki.prepare import forget_previous_address, lock_directory
 from knarr.cluster.settings.validation import validate
 
 POLL_SECONDS = 2.0
-SETTLE_SECONDS = 10.0  # how long a new address must last; a link that comes back with its old one changes nothing
+ADDRESS_STABLE_SECONDS = (
+    10.0  # how long a new address must last; a link that comes back with its old one changes nothing
+)
 JUMP_SECONDS_MIN = 60.0  # Tokens and certificates tolerate smaller jumps.
 
 
@@ -46,7 +48,7 @@ class AddressWatch:
         candidate = self._candidate(config)
         if candidate != self.candidate:
             self.candidate, self.since = candidate, now
-        if candidate is None or now - self.since < SETTLE_SECONDS:
+        if candidate is None or now - self.since < ADDRESS_STABLE_SECONDS:
             return None
         self.candidate = None
         self.earlier.add(config.node_ip)
@@ -64,7 +66,7 @@ class AddressWatch:
         return None
 
 
-def move(config: Config, node_ip: str) -> Config:
+def save_new_address(config: Config, node_ip: str) -> Config:
     """Save the settings with a new address. The roles get new certificates after they restart. Raises Refusal,
     OSError."""
     moved = validate(dataclasses.replace(config, node_ip=node_ip))

@@ -33,7 +33,7 @@ def check_available(config: Config) -> None:
             + (f": nsenter --net={path} knarr up" if path else ""),
         )
     try:
-        claim.check_available(id_of(config), AgentConfig.bridge, holds_cluster, clear)
+        claim.check_available(node_id_of(config), AgentConfig.bridge, holds_cluster, remove_orphaned_network)
     except claim.ClaimError as error:
         raise Refusal(error.message, error.hint) from None
 
@@ -43,10 +43,10 @@ def hold_claim(config: Config) -> Iterator[None]:
     """Record that this process is the agent of the node in this network namespace. Raises Refusal."""
     paths = config.paths
     write_private(paths.node_netns, f"{netns.own_inode()}\n".encode())
-    mark = claim.Mark(id_of(config), config.data_dir)
+    mark = claim.OwnerMark(node_id_of(config), config.data_dir)
     with ExitStack() as stack:
         try:
-            stack.enter_context(claim.claimed(mark, AgentConfig.bridge, holds_cluster, clear))
+            stack.enter_context(claim.claim_namespace(mark, AgentConfig.bridge, holds_cluster, remove_orphaned_network))
         except claim.ClaimError as error:
             raise Refusal(error.message, error.hint) from None
         yield
@@ -69,7 +69,7 @@ def find(config: Config) -> int | None:
         return None
     with netns.entered(descriptor):
         mark = claim.read_mark()
-    if mark is not None and mark.node == id_of(config):
+    if mark is not None and mark.node == node_id_of(config):
         return descriptor
     os.close(descriptor)
     return None
@@ -91,11 +91,11 @@ def lost_node(directory: str) -> str:
     """The id of the node in this network namespace whose data was in that directory and is gone; "" if there is
     none."""
     mark = claim.read_mark()
-    named = mark is not None and claim.Mark(mark.node, directory).text() == mark.text()
+    named = mark is not None and claim.OwnerMark(mark.node, directory).text() == mark.text()
     return mark.node if mark is not None and named and not holds_cluster(directory) else ""
 
 
-def id_of(config: Config) -> str:
+def node_id_of(config: Config) -> str:
     return node_id(config.data_dir, config.node_name)
 
 
@@ -103,7 +103,7 @@ def holds_cluster(directory: str) -> bool:
     return Paths(Path(directory)).config.exists()
 
 
-def clear() -> None:
+def remove_orphaned_network() -> None:
     """Remove a deleted node's network from the namespace of the current thread."""
     from knarr.network.remove import remove_network
 

@@ -13,7 +13,7 @@ from typing import Any
 from knarr.cluster.config import Config
 from knarr.cluster.supervision import notify
 from knarr.kits.system.paths import socket_dir
-from knarr.kits.system.process import Process, running
+from knarr.kits.system.process import Process, find_by_arguments
 
 ROLES = ("server", "controllers", "agent")
 STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
@@ -47,16 +47,19 @@ def containerd_dir(config: Config) -> Path:
 
 def containerd_of(config: Config) -> Process | None:
     """The node's own containerd. It survives its agent, so it may have any parent."""
-    return next(iter(running(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
+    return next(iter(find_by_arguments(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
 
 
 def containerd_and_shims(config: Config) -> list[Process]:
     """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
     directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
-    return [*filter(None, [containerd_of(config)]), *running(b"-address", os.fsencode(directory / "containerd.sock"))]
+    return [
+        *filter(None, [containerd_of(config)]),
+        *find_by_arguments(b"-address", os.fsencode(directory / "containerd.sock")),
+    ]
 
 
-def role_of(config: Config, role: str) -> Process | None:
+def role_process(config: Config, role: str) -> Process | None:
     """The running process of a role, or None."""
     return Process.from_json(read_state(config).get("roles", {}).get(role))
 
@@ -86,7 +89,7 @@ def stop_unrecorded_roles(config: Config) -> None:
     """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
     the file was lost. The caller must hold the directory's lock."""
     for name in reversed(ROLES):
-        known = role_of(config, name)
+        known = role_process(config, name)
         for process in find_by_command_line(name, config.data_dir):
             if process != known and process.has_environment(notify.FD_VARIABLE):
                 process.end(STOP_SECONDS_MAX[name])

@@ -43,7 +43,7 @@ from knarr.cluster.supervision.processes import (
 from knarr.kits import log_format
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
-from knarr.kits.system.log_files import trim
+from knarr.kits.system.log_files import rotate_if_large
 from knarr.kits.system.process import Process
 
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
@@ -197,11 +197,11 @@ class Supervisor:
                 role.child.stdin.close()
                 self.begin_deadline(role)
 
-    def follow_host(self) -> None:
+    def restart_on_host_change(self) -> None:
         """Restart the roles if the clock has jumped or the address has changed. That renews their tokens, Leases and
         timers, and the server's start renews a master's certificates."""
         jump = self.clock_watch.jump_seconds()
-        has_moved = self.follow_address()
+        has_moved = self.adopt_new_address()
         if not jump and not has_moved:
             return
         if jump:
@@ -221,13 +221,13 @@ class Supervisor:
             if not self.stopping:
                 self.start_again(role)
 
-    def follow_address(self) -> bool:
+    def adopt_new_address(self) -> bool:
         """Move to the host's new address, if it has one. Returns whether the settings changed."""
         try:
             if (node_ip := self.address_watch.new_address(self.config, time.monotonic())) is None:
                 return False
             self.stop_renewal()  # The renewal holds the directory's lock, and uses the old address.
-            before, self.config = self.config, host_watch.move(self.config, node_ip)
+            before, self.config = self.config, host_watch.save_new_address(self.config, node_ip)
         except (Refusal, OSError) as cause:
             log.warning("cannot move to a new address, and will try again", extra={"error": str(cause)})
             return False
@@ -236,7 +236,7 @@ class Supervisor:
 
     def start(self, role: Role) -> None:
         paths = self.config.paths
-        trim(paths.log(role.name))
+        rotate_if_large(paths.log(role.name))
         reader, writer = os.pipe2(os.O_CLOEXEC)
         is_held = self.holding and role.name != "server"
         environment = os.environ | {notify.FD_VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
@@ -305,15 +305,15 @@ class Supervisor:
                 self.handle_exit(role)
         if not self.stopping:
             self.release_held_roles()
-            self.follow_host()
+            self.restart_on_host_change()
         now = time.monotonic()
         for role in self.roles.values():
             if role.process is None and role.restart_at and role.restart_at <= now and not self.stopping:
                 self.start_again(role)
             self.check_progress(role)
         for name in ("supervisor", *self.roles):
-            trim(self.config.paths.log(name))
-        trim(containerd_dir(self.config) / "containerd.log")
+            rotate_if_large(self.config.paths.log(name))
+        rotate_if_large(containerd_dir(self.config) / "containerd.log")
         self.renew()
         self.announce()
 

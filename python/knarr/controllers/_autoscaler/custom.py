@@ -15,7 +15,7 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
-from knarr.controllers._autoscaler.replicas import MetricsError, MetricTarget, Tolerance, Usage, decide
+from knarr.controllers._autoscaler.replicas import MetricsError, MetricTarget, Tolerance, Usage, calculate_replicas
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Question, Views
 from knarr.controllers.runtime.objects import condition
@@ -57,7 +57,7 @@ def _measure_pods(views: Views, source: Object, workload: Workload) -> tuple[int
         raise MetricsError(f"unable to get metric {name}: {error}") from None
     usage = {pod: Usage(value, workload.now, timedelta()) for pod, value in values}
     wanted = MetricTarget("", average=Quantity(source["target"]["averageValue"]).milli)
-    found = decide(workload.pods, usage, wanted, workload.desired, workload.tolerance, workload.now)
+    found = calculate_replicas(workload.pods, usage, wanted, workload.desired, workload.tolerance, workload.now)
     return found.replicas, f"pods metric {name}", {"averageValue": str(Quantity.from_milli(found.average))}
 
 
@@ -94,9 +94,9 @@ def _object_path(views: Views, about: Object) -> str:
 def _measure_external(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
     metric, namespace = source["metric"], workload.namespace
     path = f"/apis/{_EXTERNAL}/v1beta1/namespaces/{namespace}/{quote(metric['name'], safe='')}"
-    (response,) = views.ask(Question(path + _query(labelSelector=_selector(metric))))
+    (response,) = views.ask(Question(path + _query_string(labelSelector=_metric_selector_text(metric))))
     try:
-        values = _values(response, "external", f"{metric['name']}.{_EXTERNAL}")
+        values = _parse_metric_values(response, "external", f"{metric['name']}.{_EXTERNAL}")
         if not values:
             raise MetricsError("no metrics returned from external metrics API")
     except MetricsError as error:
@@ -156,12 +156,12 @@ def _custom_values(
     if version is None:
         raise MetricsError(_FETCH_FAILED + "no known available metric versions found")
     path = f"/apis/{_CUSTOM}/{version}/namespaces/{namespace}/{subject}/{quote(metric['name'], safe='')}"
-    query = _query(labelSelector=selector, metricLabelSelector=_selector(metric))
+    query = _query_string(labelSelector=selector, metricLabelSelector=_metric_selector_text(metric))
     (response,) = views.ask(Question(path + query))
-    return _values(response, "custom", f"{subject.partition('/')[0]}.{_CUSTOM}")
+    return _parse_metric_values(response, "custom", f"{subject.partition('/')[0]}.{_CUSTOM}")
 
 
-def _selector(metric: Object) -> str:
+def _metric_selector_text(metric: Object) -> str:
     """The metric's selector as text. It may be invalid, because the API does not validate it."""
     try:
         return selector_text(metric.get("selector"))
@@ -169,12 +169,12 @@ def _selector(metric: Object) -> str:
         raise MetricsError(f"the selector of the metric {metric['name']} is invalid: {error}") from None
 
 
-def _query(**parameters: str) -> str:
+def _query_string(**parameters: str) -> str:
     query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
     return query and f"?{query}"
 
 
-def _values(response: Object | ApiError, api: str, resource: str) -> list[tuple[str, int]]:
+def _parse_metric_values(response: Object | ApiError, api: str, resource: str) -> list[tuple[str, int]]:
     """The name of each item's object, and its value in thousandths."""
     unable = f"unable to fetch metrics from {api} metrics API: "
     if isinstance(response, NotFound) and response.message.startswith("404 page not found"):  # not from an adapter

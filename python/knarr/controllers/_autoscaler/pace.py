@@ -42,7 +42,7 @@ class History:
     pods: frozenset[str] = frozenset()
 
 
-class Step(NamedTuple):
+class LimitedRecommendation(NamedTuple):
     """The result of limiting a recommendation."""
 
     replicas: int
@@ -51,7 +51,9 @@ class Step(NamedTuple):
     limit: tuple[str, str]  # reason and message of ScalingLimited
 
 
-def step(past: History, spec: Object, current: int, wanted: int, now: datetime) -> Step:
+def limit_recommendation(
+    past: History, spec: Object, current: int, wanted: int, now: datetime
+) -> LimitedRecommendation:
     """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
     up, down = ((behavior or {}).get(way) or {} for way in ("scaleUp", "scaleDown"))
@@ -83,7 +85,7 @@ def step(past: History, spec: Object, current: int, wanted: int, now: datetime) 
         replicas, limit = _apply_behavior(past, up, down, current, steady, low, high, now)
     else:
         replicas, limit = _apply_default_limits(current, steady, low, high)
-    return Step(replicas, able, replicas != steady, limit)
+    return LimitedRecommendation(replicas, able, replicas != steady, limit)
 
 
 def _highest_recommendation(past: History, wanted: int, now: datetime) -> int:
@@ -102,9 +104,11 @@ def _stabilize(past: History, current: int, wanted: int, now: datetime, window_u
 def _apply_default_limits(current: int, wanted: int, low: int, high: int) -> tuple[int, tuple[str, str]]:
     limit = max(_SCALE_UP_FACTOR * current, _SCALE_UP_MIN)
     if wanted < low:
-        return low, _too_few()
+        return low, _too_few_reason()
     if wanted > min(high, limit):
-        return min(high, limit), _too_fast("increasing", "ScaleUpLimit") if high > limit else _too_many()
+        return min(high, limit), _rate_limit_reason(
+            "increasing", "ScaleUpLimit"
+        ) if high > limit else _too_many_reason()
     return wanted, _WITHIN_RANGE
 
 
@@ -116,11 +120,15 @@ def _apply_behavior(
     if wanted > current:
         limit = max(current, _policy_limit(past.changes, up, current, now, 1))
         if wanted > min(high, limit):
-            return min(high, limit), _too_fast("increasing", "ScaleUpLimit") if high > limit else _too_many()
+            return min(high, limit), _rate_limit_reason(
+                "increasing", "ScaleUpLimit"
+            ) if high > limit else _too_many_reason()
     elif wanted < current:
         limit = min(current, _policy_limit(past.changes, down, current, now, -1))
         if wanted < max(low, limit):
-            return max(low, limit), _too_fast("decreasing", "ScaleDownLimit") if low < limit else _too_few()
+            return max(low, limit), _rate_limit_reason(
+                "decreasing", "ScaleDownLimit"
+            ) if low < limit else _too_few_reason()
     return wanted, _WITHIN_RANGE
 
 
@@ -142,13 +150,13 @@ def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, no
     return max(limits) if furthest else min(limits)
 
 
-def _too_many() -> tuple[str, str]:
+def _too_many_reason() -> tuple[str, str]:
     return "TooManyReplicas", "the desired replica count is more than the maximum replica count"
 
 
-def _too_few() -> tuple[str, str]:
+def _too_few_reason() -> tuple[str, str]:
     return "TooFewReplicas", "the desired replica count is less than the minimum replica count"
 
 
-def _too_fast(how: str, reason: str) -> tuple[str, str]:
+def _rate_limit_reason(how: str, reason: str) -> tuple[str, str]:
     return reason, f"the desired replica count is {how} faster than the maximum scale rate"

@@ -69,7 +69,7 @@ class MetricTarget:
     container: str = ""  # "" for all containers
 
 
-def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str, Usage]:
+def usage_by_pod(metrics: Iterable[Object], resource: str, container: str) -> dict[str, Usage]:
     """The usage of each pod by name. Pods with a container without metrics are omitted."""
     found: dict[str, Usage] = {}
     for one in metrics:
@@ -90,7 +90,7 @@ def _parse_duration(text: str) -> timedelta:
         return timedelta()
 
 
-def decide(
+def calculate_replicas(
     pods: Sequence[Object],
     given: Mapping[str, Usage],
     wanted: MetricTarget,
@@ -105,7 +105,7 @@ def decide(
     if not counted:
         raise MetricsError("did not receive metrics for targeted pods (pods might be unready)")
     requests = {} if wanted.percent is None else requests_of(pods, wanted.resource, wanted.container)
-    ratio, average, percent = _ratio(counted, requests, wanted)
+    ratio, average, percent = _usage_ratio(counted, requests, wanted)
 
     def answer(replicas: int) -> Decision:
         return Decision(replicas, average, percent)
@@ -119,7 +119,7 @@ def decide(
         counted |= dict.fromkeys(missing, 0)
     if damped:
         counted |= dict.fromkeys(starting, 0)
-    after, _, _ = _ratio(counted, requests, wanted)
+    after, _, _ = _usage_ratio(counted, requests, wanted)
     if tolerance.covers(after) or (ratio < 1.0 < after) or (after < 1.0 < ratio):
         return answer(current)
     replicas = math.ceil(after * len(counted))
@@ -193,7 +193,7 @@ def _assumed_usage(requests: Mapping[str, int], name: str, wanted: MetricTarget)
     return requests[name] * max(100, wanted.percent) // 100
 
 
-def _ratio(
+def _usage_ratio(
     counted: Mapping[str, int], requests: Mapping[str, int], wanted: MetricTarget
 ) -> tuple[float, int, int | None]:
     """Usage divided by the target, the average of a pod, and the percentage of the requests."""

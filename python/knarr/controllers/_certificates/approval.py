@@ -28,7 +28,7 @@ def condition(views: Views, spec: Object) -> Object | None:
     except signers.Rejected:
         return None
     for subresource in ("selfnodeclient", "nodeclient") if for_itself else ("nodeclient",):
-        (review,) = views.ask(_review(spec, subresource))
+        (review,) = views.ask(_access_review_request(spec, subresource))
         if isinstance(review, ApiError):
             raise review
         if review["status"].get("allowed"):
@@ -36,7 +36,7 @@ def condition(views: Views, spec: Object) -> Object | None:
     return None
 
 
-def _review(spec: Object, subresource: str) -> Question:
+def _access_review_request(spec: Object, subresource: str) -> Question:
     action = {"verb": "create", "group": "certificates.k8s.io", "version": "*"}
     action |= {"resource": "certificatesigningrequests", "subresource": subresource}
     sender = {"user": spec.get("username", "")} | {key: spec[key] for key in ("uid", "groups", "extra") if key in spec}

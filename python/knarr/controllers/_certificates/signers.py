@@ -89,7 +89,7 @@ def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> byte
 
 def common_name(spec: Object) -> str:
     """The user name in a request. Raises Rejected if its signer would not sign it."""
-    return "".join(_values(_parse_request(spec)[0], NameOID.COMMON_NAME))
+    return "".join(_attribute_values(_parse_request(spec)[0], NameOID.COMMON_NAME))
 
 
 def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], CertificatePublicKeyTypes]:
@@ -123,7 +123,7 @@ def _alternative_names(request: x509.CertificateSigningRequest) -> list[x509.Gen
     return [name for name in names if type(name) in _NAME_KINDS]
 
 
-def _values(subject: x509.Name, oid: x509.ObjectIdentifier) -> list[str]:
+def _attribute_values(subject: x509.Name, oid: x509.ObjectIdentifier) -> list[str]:
     return [str(attribute.value) for attribute in subject.get_attributes_for_oid(oid)]
 
 
@@ -133,7 +133,7 @@ def _validate_client(subject: x509.Name, usages: Sequence[str]) -> None:
             raise Rejected(f"invalid usage for client certificate: {usage}")
     if _CLIENT_AUTH not in usages:
         raise Rejected(f"missing required usage for client certificate: {_CLIENT_AUTH}")
-    for group in _values(subject, NameOID.ORGANIZATION_NAME):
+    for group in _attribute_values(subject, NameOID.ORGANIZATION_NAME):
         if group in ("system:masters", _JOINING_MASTERS) or group.startswith(_RESERVED_GROUPS):
             raise Rejected(f"subject organization {group} is reserved for the cluster's masters")
 
@@ -141,14 +141,14 @@ def _validate_client(subject: x509.Name, usages: Sequence[str]) -> None:
 def _validate_kubelet(
     subject: x509.Name, names: Sequence[x509.GeneralName], usages: Sequence[str], serving: bool
 ) -> None:
-    if _values(subject, NameOID.ORGANIZATION_NAME) != ["system:nodes"]:
+    if _attribute_values(subject, NameOID.ORGANIZATION_NAME) != ["system:nodes"]:
         raise Rejected("subject organization is not system:nodes")
     kinds, allowed = {_NAME_KINDS[type(name)] for name in names}, {"DNS", "IP"} if serving else set()
     if serving and not kinds & allowed:
         raise Rejected("DNS or IP subjectAltName is required")
     if forbidden := kinds - allowed:
         raise Rejected(f"{min(forbidden)} subjectAltNames are not allowed")
-    if not any(name.startswith("system:node:") for name in _values(subject, NameOID.COMMON_NAME)):
+    if not any(name.startswith("system:node:") for name in _attribute_values(subject, NameOID.COMMON_NAME)):
         raise Rejected("subject common name does not begin with system:node:")
     expected = {_SERVER_AUTH if serving else _CLIENT_AUTH, _SIGNATURE, _ENCIPHERMENT}
     if {*usages, _ENCIPHERMENT} != expected:

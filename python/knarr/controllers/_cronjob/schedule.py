@@ -105,7 +105,7 @@ class DueRun(NamedTuple):
     many: bool = False  # more than 100 runs were missed
 
 
-def due(schedule: Schedule, since: int, now: int) -> DueRun:
+def latest_due_run(schedule: Schedule, since: int, now: int) -> DueRun:
     """The latest run that became due after `since`. Raises ValueError for a schedule that never runs."""
     first = schedule.after(since)
     second = schedule.after(first) if first is not None else None

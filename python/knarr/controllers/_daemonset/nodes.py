@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS
-from knarr.controllers._pods import available_in, pod_of
+from knarr.controllers._pods import pod_from_template, seconds_until_available
 from knarr.controllers.runtime.objects import controller_reference
-from knarr.pods import Placement, daemon_spec
+from knarr.pods import Placement, daemon_pod_spec
 
 REVISION: Final = "controller-revision-hash"
 GENERATION: Final = "deprecated.daemonset.template.generation"
@@ -92,14 +92,14 @@ class Pod(NamedTuple):
 
     def wait(self, found: DaemonSet, now: datetime) -> float | None:
         """Seconds until the pod counts as available, or None if it is not ready."""
-        return available_in(self.ready, self.ready_since, found.min_ready, now)
+        return seconds_until_available(self.ready, self.ready_since, found.min_ready, now)
 
 
 class NodeFilter:
     """Selects the nodes of a DaemonSet."""
 
     def __init__(self, found: DaemonSet) -> None:
-        self._placement = Placement(daemon_spec(found.template))
+        self._placement = Placement(daemon_pod_spec(found.template))
 
     def wants(self, node: Node) -> tuple[bool, bool]:
         """Whether the node should get a new pod, and whether an existing pod may stay."""
@@ -113,10 +113,10 @@ class NodeFilter:
 
 def new_pod(found: DaemonSet, digest: str, node: str) -> Object:
     """The pod for a node. digest: the hash of the template, which identifies its pods."""
-    pod = pod_of(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
+    pod = pod_from_template(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}
     if generation := (found.annotations or {}).get(GENERATION):
         labels[POD_GENERATION] = generation
     pod["metadata"]["labels"] = labels
-    pod["spec"] = daemon_spec(found.template, node)
+    pod["spec"] = daemon_pod_spec(found.template, node)
     return pod

@@ -44,7 +44,7 @@ def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
     )
 
 
-def _pair(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
+def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
     alive = [pod for pod in pods if pod.deleted is None]
     new = [pod for pod in alive if is_new(found, pod, digest)]
     old = [pod for pod in alive if not is_new(found, pod, digest)]
@@ -68,7 +68,7 @@ def replace(
         resolve_percentage(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge")
     )
     nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
-    pairs = {node: _pair(found, on_nodes.get(node, []), digest) for node in nodes}
+    pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
 
     def available(pod: Pod | None) -> bool:
         return pod is not None and pod.wait(found, now) == 0.0

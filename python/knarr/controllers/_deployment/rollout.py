@@ -120,17 +120,17 @@ class Pod(NamedTuple):
     phase: Annotated[str | None, "status.phase"]
 
 
-def bounds(deployment: Deployment) -> tuple[int, int]:
+def rolling_update_limits(deployment: Deployment) -> tuple[int, int]:
     """(maxSurge, maxUnavailable) as numbers. surge is rounded up, unavailable down; if both are 0, 1 may be
     unavailable."""
     if not deployment.rolling:
         return 0, 0
     given = ((deployment.spec or {}).get("strategy") or {}).get("rollingUpdate") or {}
-    return _bounds(given.get("maxSurge", "25%"), given.get("maxUnavailable", "25%"), deployment.replicas)
+    return _resolve_limits(given.get("maxSurge", "25%"), given.get("maxUnavailable", "25%"), deployment.replicas)
 
 
 @lru_cache(maxsize=256)  # cached, because each reconcile uses it several times
-def _bounds(surge: int | str | None, unavailable: int | str | None, replicas: int) -> tuple[int, int]:
+def _resolve_limits(surge: int | str | None, unavailable: int | str | None, replicas: int) -> tuple[int, int]:
     most, least = (
         _resolve_percentage(surge, replicas, math.ceil),
         _resolve_percentage(unavailable, replicas, math.floor),
@@ -142,7 +142,7 @@ def max_unavailable(deployment: Deployment) -> int:
     """maxUnavailable as a number of pods, capped at the number of replicas."""
     if not deployment.rolling or deployment.replicas == 0:
         return 0
-    return min(bounds(deployment)[1], deployment.replicas)
+    return min(rolling_update_limits(deployment)[1], deployment.replicas)
 
 
 def _resolve_percentage(value: Any, total: int, rounded: Any) -> int:
@@ -152,15 +152,15 @@ def _resolve_percentage(value: Any, total: int, rounded: Any) -> int:
     return int(value or 0)
 
 
-def by_age(sets: list[ReplicaSet]) -> list[ReplicaSet]:
+def sorted_by_age(sets: list[ReplicaSet]) -> list[ReplicaSet]:
     return sorted(sets, key=lambda row: (row.created or "", row.name))
 
 
-def find_new(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | None:
+def find_new_replica_set(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | None:
     """The oldest ReplicaSet with the deployment's template. One with the same spelling comes first, because earlier
     releases made a set for each spelling of a quantity, and going back to an older set would replace the pods."""
     wanted = template_key((deployment.spec or {}).get("template"))
-    ordered = by_age(sets)
+    ordered = sorted_by_age(sets)
     same = next((row for row in ordered if template_key(row.template) == wanted), None)
     return same or next((row for row in ordered if equivalent(template_key(row.template), wanted)), None)
 
@@ -186,7 +186,7 @@ def annotations_for(
 
 def size_annotations(deployment: Deployment) -> dict[str, str]:
     """Annotations with the size at the time of the rollout, to detect a later resize."""
-    surge, _ = bounds(deployment)
+    surge, _ = rolling_update_limits(deployment)
     return {DESIRED: str(deployment.replicas), MAXIMUM: str(deployment.replicas + surge)}
 
 
@@ -194,7 +194,7 @@ def new_set_size(deployment: Deployment, current: int, total: int) -> int:
     """The maximum size of the new set. current: its size; total: that of all sets."""
     if not deployment.rolling:
         return deployment.replicas
-    room = deployment.replicas + bounds(deployment)[0] - total
+    room = deployment.replicas + rolling_update_limits(deployment)[0] - total
     if room <= 0:
         return current
     return current + min(room, deployment.replicas - current)
@@ -204,14 +204,14 @@ def min_available(deployment: Deployment) -> int:
     return deployment.replicas - max_unavailable(deployment)
 
 
-def shrink_old(deployment: Deployment, new: ReplicaSet, old: list[ReplicaSet]) -> dict[str, int]:
+def scale_down_old_sets(deployment: Deployment, new: ReplicaSet, old: list[ReplicaSet]) -> dict[str, int]:
     """The new sizes of old sets, by uid. First broken pods are removed, then as many as availability allows."""
     if any(row.uncertain for row in old):
         return {}
     after = {row.uid: row.replicas for row in old}
     spare = sum(after.values()) + new.available - min_available(deployment)
     for broken_only in (True, False):
-        for row in by_age(old):
+        for row in sorted_by_age(old):
             taken = max(0, min(spare, after[row.uid] - (row.available if broken_only else 0)))
             after[row.uid] -= taken
             spare -= taken
@@ -223,7 +223,7 @@ def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]
     otherwise only those that change. Returns None while a set's status is outdated."""
     active = [row for row in [*old, *([new] if new else [])] if row.replicas > 0]
     if len(active) <= 1:
-        only = active[0] if active else new or (by_age(old)[-1] if old else None)
+        only = active[0] if active else new or (sorted_by_age(old)[-1] if old else None)
         return {} if only is None or only.replicas == deployment.replicas else {only.uid: deployment.replicas}
     if any(row.uncertain for row in active):
         return None
@@ -231,7 +231,7 @@ def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]
         return {row.uid: 0 for row in old if row.replicas > 0}
     if not deployment.rolling:
         return {}
-    return _keep_available(deployment, by_age(active), _proportional_sizes(deployment, by_age(active)))
+    return _keep_available(deployment, sorted_by_age(active), _proportional_sizes(deployment, sorted_by_age(active)))
 
 
 def _is_saturated(deployment: Deployment, new: ReplicaSet) -> bool:
@@ -240,7 +240,7 @@ def _is_saturated(deployment: Deployment, new: ReplicaSet) -> bool:
 
 def _proportional_sizes(deployment: Deployment, active: list[ReplicaSet]) -> dict[str, int]:
     """Sizes that keep the proportions of the sets. active: oldest first."""
-    allowed = deployment.replicas + bounds(deployment)[0] if deployment.replicas > 0 else 0
+    allowed = deployment.replicas + rolling_update_limits(deployment)[0] if deployment.replicas > 0 else 0
     left = allowed - sum(row.replicas for row in active)
     growing = left > 0
     # The largest set changes first; among equals the newer one grows first and the older one shrinks first.
@@ -282,13 +282,13 @@ def _keep_available(deployment: Deployment, active: list[ReplicaSet], shares: di
     return after
 
 
-def removable(deployment: Deployment, old: list[ReplicaSet]) -> list[ReplicaSet]:
+def sets_to_prune(deployment: Deployment, old: list[ReplicaSet]) -> list[ReplicaSet]:
     """Old, empty sets beyond the history limit, lowest revisions first."""
     limit = (deployment.spec or {}).get("revisionHistoryLimit")
     if limit is None or limit >= _INT32_MAX:
         return []
     kept = [row for row in old if row.deleted is None]
-    surplus = sorted(by_age(kept), key=lambda row: parse_number(row.annotation(REVISION)))
+    surplus = sorted(sorted_by_age(kept), key=lambda row: parse_number(row.annotation(REVISION)))
     return [row for row in surplus[: max(0, len(kept) - int(limit))] if row.empty]
 
 

@@ -9,8 +9,8 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, by_age, min_available, seconds_left
-from knarr.controllers.runtime.objects import condition, condition_set
+from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, min_available, seconds_left, sorted_by_age
+from knarr.controllers.runtime.objects import condition, with_condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _REASON_COMPLETE: Final = "NewReplicaSetAvailable"
@@ -46,7 +46,7 @@ def calculate(
         found = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     else:
         found = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
-    status["conditions"] = condition_set(conditions, new_condition("Available", *found, now))
+    status["conditions"] = with_condition(conditions, new_condition("Available", *found, now))
     return status
 
 
@@ -93,7 +93,7 @@ def rollout_conditions(
             done = new_condition(
                 "Progressing", "True", _REASON_COMPLETE, f"{subject} has successfully progressed.", now
             )
-            conditions = condition_set(conditions, done)
+            conditions = with_condition(conditions, done)
         elif _is_progressing(deployment, status):
             moving = new_condition("Progressing", "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
             if current and current.get("status") == "True":
@@ -103,9 +103,9 @@ def rollout_conditions(
             late = new_condition(
                 "Progressing", "False", _REASON_TIMED_OUT, f"{subject} has timed out progressing.", now
             )
-            conditions = condition_set(conditions, late)
+            conditions = with_condition(conditions, late)
     if failure := _replica_failure(new, sets, now):
-        conditions = condition_set(conditions, failure)
+        conditions = with_condition(conditions, failure)
     else:
         conditions = [c for c in conditions if c.get("type") != "ReplicaFailure"]
     status["conditions"] = conditions
@@ -122,7 +122,7 @@ def rollout_conditions(
 
 def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object | None:
     """The ReplicaFailure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
-    for row in sorted(by_age(sets), key=lambda row: row.name != new):
+    for row in sorted(sorted_by_age(sets), key=lambda row: row.name != new):
         if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
             since = time_or_none(found.get("lastTransitionTime")) or now
             words = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
@@ -155,4 +155,4 @@ def pause_conditions(deployment: Deployment, conditions: list[Object], now: date
         words = ("DeploymentResumed", "Deployment is resumed")
     else:
         return conditions
-    return condition_set(conditions, new_condition("Progressing", "Unknown", *words, now))
+    return with_condition(conditions, new_condition("Progressing", "Unknown", *words, now))

@@ -56,7 +56,7 @@ class UnknownScale(Exception):
     """The expected number of pods cannot be determined."""
 
 
-class Total(NamedTuple):
+class ExpectedPods(NamedTuple):
     """The expected number of pods."""
 
     replicas: int
@@ -64,7 +64,7 @@ class Total(NamedTuple):
     asked: bool = False  # some scales were read from the server
 
 
-class _Lookup(NamedTuple):
+class _ScaleLookup(NamedTuple):
     """A controller that is in no view, so its scale must be fetched."""
 
     owner: Object
@@ -72,7 +72,7 @@ class _Lookup(NamedTuple):
     below: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
 
 
-def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> Total:
+def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> ExpectedPods:
     """Sum the scales of the pods' controllers. Each pod is a name with its owner references. Raises UnknownScale."""
     owners: dict[str, tuple[Object, str]] = {}
     unmanaged = False
@@ -82,20 +82,20 @@ def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] |
         else:
             owners.setdefault(owner["uid"], (owner, pod))
     scales: dict[str, int] = {}
-    lookups: list[_Lookup] = []
+    lookups: list[_ScaleLookup] = []
     for owner, pod in owners.values():
-        row, below = _row(views, namespace, owner), None
+        row, below = _find_workload(views, namespace, owner), None
         if row is not None and (deployment := _deployment_of(row, owner)) is not None:
-            owner, row, below = deployment, _row(views, namespace, deployment), row
+            owner, row, below = deployment, _find_workload(views, namespace, deployment), row
         if row is None:
-            lookups.append(_Lookup(owner, pod, below))
+            lookups.append(_ScaleLookup(owner, pod, below))
         else:
             scales[row.uid] = _replicas(row)
     scales |= _fetch_scales(views, namespace, lookups)
-    return Total(sum(scales.values()), unmanaged, bool(lookups))
+    return ExpectedPods(sum(scales.values()), unmanaged, bool(lookups))
 
 
-def _fetch_scales(views: Views, namespace: str, lookups: list[_Lookup]) -> dict[str, int]:
+def _fetch_scales(views: Views, namespace: str, lookups: list[_ScaleLookup]) -> dict[str, int]:
     """Replicas by uid. All scales are requested at once, because each round of requests repeats the reconcile."""
     paths = (_scalable_resource(views, one.owner).path(namespace, one.owner["name"], "scale") for one in lookups)
     scales: dict[str, int] = {}
@@ -112,7 +112,7 @@ def _fetch_scales(views: Views, namespace: str, lookups: list[_Lookup]) -> dict[
 
 
 def _scalable_resource(views: Views, owner: Object) -> Resource:
-    if (watch := _watch(owner)) is not None:
+    if (watch := _watch_for_owner(owner)) is not None:
         return watch.resource
     resource = find_resource(views, owner)
     if resource is None:
@@ -122,12 +122,12 @@ def _scalable_resource(views: Views, owner: Object) -> Resource:
     return resource
 
 
-def _watch(owner: Object) -> Watch | None:
+def _watch_for_owner(owner: Object) -> Watch | None:
     return _WATCHED.get((owner["apiVersion"].rpartition("/")[0], owner["kind"]))
 
 
-def _row(views: Views, namespace: str, owner: Object) -> Workload | None:
-    watch = _watch(owner)
+def _find_workload(views: Views, namespace: str, owner: Object) -> Workload | None:
+    watch = _watch_for_owner(owner)
     row: Workload | None = views[watch.row].get(namespace, owner["name"]) if watch else None
     return row if row is not None and row.uid == owner["uid"] else None
 
@@ -135,7 +135,7 @@ def _row(views: Views, namespace: str, owner: Object) -> Workload | None:
 def _deployment_of(row: Workload, reference: Object) -> Object | None:
     """The reference to a ReplicaSet's Deployment, whose scale covers all of its ReplicaSets."""
     above = find_controller(row.owners) if reference["kind"] == "ReplicaSet" else None
-    return above if above is not None and above["kind"] == "Deployment" and _watch(above) else None
+    return above if above is not None and above["kind"] == "Deployment" and _watch_for_owner(above) else None
 
 
 def _replicas(row: Workload) -> int:

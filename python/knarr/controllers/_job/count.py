@@ -23,7 +23,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.indexes import Intervals
-from knarr.controllers._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, failures
+from knarr.controllers._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, index_failure_counts
 from knarr.controllers.runtime.declare import Lens
 from knarr.controllers.runtime.plan import Event, Write, reference
 from knarr.kits.text.timestamps import format_time
@@ -103,7 +103,7 @@ class JobState:
         return backoff.ended_at(self.detail(pod), self.outcome(pod))
 
     def index_failures(self, pod: Pod) -> tuple[int, int]:
-        return failures(self.detail(pod))
+        return index_failure_counts(self.detail(pod))
 
     def failed(self, pod: Pod) -> bool:
         """Whether the pod counts as failed. A deleted pod may never reach the phase Failed."""
@@ -145,7 +145,7 @@ class JobState:
     def succeeded_indexes(self) -> Intervals:
         """The completed indexes, excluding those already failed: the server rejects an index in both lists."""
         ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p))
-        return self._extended("completedIndexes", ended, self._recorded("failedIndexes"))
+        return self._merge_indexes("completedIndexes", ended, self._recorded_indexes("failedIndexes"))
 
     @cached_property
     def failed_indexes(self) -> Intervals | None:
@@ -153,14 +153,14 @@ class JobState:
         if self.index_limit is None:
             return None
         ended = (pod.number for pod in self.pods if self._fails_index(pod))
-        return self._extended("failedIndexes", ended, self.succeeded_indexes)
+        return self._merge_indexes("failedIndexes", ended, self.succeeded_indexes)
 
-    def _recorded(self, name: str) -> Intervals:
+    def _recorded_indexes(self, name: str) -> Intervals:
         return indexes.parse(self.status.get(name) or "", self.completions or 0)
 
-    def _extended(self, name: str, new: Iterable[int], excluded: Intervals) -> Intervals:
+    def _merge_indexes(self, name: str, new: Iterable[int], excluded: Intervals) -> Intervals:
         return indexes.union(
-            self._recorded(name), indexes.from_indexes(n for n in new if not indexes.contains(excluded, n))
+            self._recorded_indexes(name), indexes.from_indexes(n for n in new if not indexes.contains(excluded, n))
         )
 
     def _fails_index(self, pod: Pod) -> bool:
@@ -201,12 +201,12 @@ class JobState:
 Change = Literal["", "Suspended", "Resumed"]
 
 
-def writes(
+def accounting_writes(
     count: JobState, numbers: PodCounts, ending: FinishCondition | None, change: Change, group: int
 ) -> list[Write]:
     """The writes that update the status and release ended pods. ending: why the Job should end. change: it was
     suspended or resumed. group: the first free group."""
-    tally = _tally(count, ending)
+    tally = _tally_ended_pods(count, ending)
     now = format_time(count.now)
     start = count.status.get("startTime")
     # The server requires a finished Job to have a start time, unless `completions` is 0.
@@ -217,8 +217,8 @@ def writes(
         "startTime": start,
         "conditions": _conditions(count, ending, change, now) or None,
     }
-    first = common | _counters(count, tally)
-    last = common | _counters(count, tally.settled())
+    first = common | _counter_fields(count, tally)
+    last = common | _counter_fields(count, tally.settled())
     event = _event(count, change, f"Job {change.lower()}") if change else None
     done = None
     if ending is not None and not (tally.more or numbers.terminating):
@@ -235,12 +235,12 @@ def writes(
     before = _status_patch(count, count.status, first, group, event, revision)
     return [
         *before,
-        *(release(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.releasing),
+        *(remove_tracking_finalizer(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.releasing),
         *_status_patch(count, first, last, group + 2, done, 0 if before else revision),
     ]
 
 
-def release(namespace: str, name: str, uid: str, group: int) -> Write:
+def remove_tracking_finalizer(namespace: str, name: str, uid: str, group: int) -> Write:
     """Remove the finalizer from a pod."""
     body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [TRACKING]}}
     return Write(
@@ -278,7 +278,7 @@ class _Tally:
         )
 
 
-def _tally(count: JobState, ending: FinishCondition | None) -> _Tally:
+def _tally_ended_pods(count: JobState, ending: FinishCondition | None) -> _Tally:
     """Selects the pods to count now. If the Job fails, running pods count as failed too."""
     tracked = {pod.uid for pod in count.pods if pod.tracked}
     succeeding = [uid for uid in count.uncounted_successes if uid in tracked]
@@ -319,7 +319,7 @@ def _pod_count_fields(numbers: PodCounts) -> Object:
     return {"active": numbers.active or None, "ready": numbers.ready, "terminating": numbers.terminating}
 
 
-def _counters(count: JobState, tally: _Tally) -> Object:
+def _counter_fields(count: JobState, tally: _Tally) -> Object:
     counters: Object = {
         "succeeded": (count.successes if count.indexed else tally.succeeded) or None,
         "failed": tally.failed or None,

@@ -120,7 +120,7 @@ class Outcome(NamedTuple):
     disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
-def failures(pod: PodDetail) -> tuple[int, int]:
+def index_failure_counts(pod: PodDetail) -> tuple[int, int]:
     """How many pods of this index failed before it: those that count, and those that a policy ignores."""
     counted, ignored = _annotations.parse_number(pod.failures), _annotations.parse_number(pod.ignored)
     return counted if counted <= _COUNT_MAX else 0, ignored if ignored <= _COUNT_MAX else 0
@@ -160,7 +160,7 @@ class PodBuilder:
         }
         if self._indexed:
             self._spec = self._spec | {
-                field: [_with_index(container) for container in self._spec[field]]
+                field: [_with_index_env(container) for container in self._spec[field]]
                 for field in ("initContainers", "containers")
                 if self._spec.get(field)
             }
@@ -188,7 +188,7 @@ class PodBuilder:
         return self._body({INDEX: str(index)}, annotations, prefix, spec)
 
 
-def _with_index(container: Object) -> Object:
+def _with_index_env(container: Object) -> Object:
     variables = container.get("env") or []
     if any(variable["name"] == _INDEX_VARIABLE for variable in variables):
         return container

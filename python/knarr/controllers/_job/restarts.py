@@ -29,28 +29,28 @@ class Restarts:
     def reach_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
         """Whether the restarts of all pending and running pods add up to `limit`. Until a pod has been fetched, its
         highest container count is used as a lower bound."""
-        restarted = [pod for pod in pods if _lower_bound(pod) and pod.phase in ("Pending", "Running")]
-        if sum(map(_lower_bound, restarted)) >= limit:
+        restarted = [pod for pod in pods if _restarts_lower_bound(pod) and pod.phase in ("Pending", "Running")]
+        if sum(map(_restarts_lower_bound, restarted)) >= limit:
             return True
-        sums = {key: self.sums[key] for key in map(_key, restarted) if key in self.sums}
-        unread = [pod for pod in restarted if _key(pod) not in sums][:_READS_MAX]
+        sums = {key: self.sums[key] for key in map(_cache_key, restarted) if key in self.sums}
+        unread = [pod for pod in restarted if _cache_key(pod) not in sums][:_READS_MAX]
         responses = views.ask(*(Question(PODS.path(pod.namespace, pod.name)) for pod in unread))
         for pod, found in zip(unread, responses, strict=True):
             if not isinstance(found, ApiError) and found["metadata"]["uid"] == pod.uid:
-                sums[_key(pod)] = _sum(found.get("status") or {})
+                sums[_cache_key(pod)] = _total_restarts(found.get("status") or {})
         self.sums, self.complete = sums, len(sums) == len(restarted)
-        return sum(sums.get(_key(pod), _lower_bound(pod)) for pod in restarted) >= limit
+        return sum(sums.get(_cache_key(pod), _restarts_lower_bound(pod)) for pod in restarted) >= limit
 
 
-def _key(pod: Pod) -> tuple[str, int]:
+def _cache_key(pod: Pod) -> tuple[str, int]:
     return pod.uid, pod.revision
 
 
-def _lower_bound(pod: Pod) -> int:
+def _restarts_lower_bound(pod: Pod) -> int:
     return (pod.restarts or 0) + (pod.init_restarts or 0)
 
 
-def _sum(status: Object) -> int:
+def _total_restarts(status: Object) -> int:
     if status.get("phase") not in ("Pending", "Running"):
         return 0
     containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))

@@ -31,7 +31,7 @@ class Rates(NamedTuple):
     unhealthy_zone_threshold: float = 0.55
 
 
-def rates(settings: Mapping[str, Any]) -> Rates:
+def rates_from_settings(settings: Mapping[str, Any]) -> Rates:
     return Rates(**{name: settings[name] for name in Rates._fields if name in settings})
 
 
@@ -68,7 +68,7 @@ class Zones:
         self.stopped = self.nodes > 0 and sum(ready for _, ready in counts.values()) == 0
         self.zones = {name: self.zones.get(name, Zone(given.node_eviction_rate)) for name in counts}
         for name, (unhealthy, well) in counts.items():
-            self.zones[name].rate = _rate(unhealthy, well, given)
+            self.zones[name].rate = _eviction_rate(unhealthy, well, given)
 
     def wait(self, name: str, now: datetime) -> float:
         """Take an eviction token from the zone and return 0, or return the seconds until a token is available."""
@@ -84,7 +84,7 @@ class Zones:
         return 0.0
 
 
-def _rate(unhealthy: int, ready: int, given: Rates) -> float:
+def _eviction_rate(unhealthy: int, ready: int, given: Rates) -> float:
     partial = ready > 0 and unhealthy > 2 and unhealthy / (unhealthy + ready) >= given.unhealthy_zone_threshold
     if not partial:
         return given.node_eviction_rate

@@ -14,7 +14,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
-from knarr.controllers._ownership import adoptable, in_same_namespace
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
 from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers._statefulset.pods import Member, StatefulSet, ordinal_of
 from knarr.controllers.runtime.declare import Outdated, Question, Views
@@ -154,7 +154,7 @@ def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
     return [Member(ordinal, f"{found.name}-{ordinal}", None, "") for ordinal in sorted(ordinals)]
 
 
-def conflicts(views: Views, found: StatefulSet, member: Member) -> list[Event]:
+def conflict_warnings(views: Views, found: StatefulSet, member: Member) -> list[Event]:
     """A warning for each claim to which a policy Delete cannot be applied."""
     if not _policy_deletes(found, "whenDeleted") and not _policy_deletes(found, "whenScaled"):
         return []
@@ -174,7 +174,7 @@ def deleted_with_pods(found: StatefulSet) -> bool:
 def confirm_unchanged(views: Views, found: StatefulSet) -> None:
     """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
     or a deletion that orphans the claims, and their data cannot be brought back."""
-    adoptable(views, STATEFUL_SETS, found, [found])
+    confirm_adoptable(views, STATEFUL_SETS, found, [found])
     (live,) = views.ask(Question(STATEFUL_SETS.path(found.namespace, found.name)))
     if isinstance(live, ApiError) or live["metadata"].get("generation") != found.generation:
         raise Outdated
@@ -185,7 +185,7 @@ def _policy_deletes(found: StatefulSet, when: str) -> bool:
     return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
 
 
-def _our_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
+def _current_owner_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
     """The uid of the set or the pod, if the reference has its kind and name; "" for a pod that does not exist."""
     named = (owner.get("apiVersion"), owner.get("kind"), owner.get("name"))
     if named == (STATEFUL_SETS.api_version, STATEFUL_SETS.kind, found.name):
@@ -196,12 +196,12 @@ def _our_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
 
 
 def _other_owners(found: StatefulSet, member: Member, claim: Claim) -> list[Object]:
-    return [owner for owner in claim.owners or () if _our_uid(found, member, owner) is None]
+    return [owner for owner in claim.owners or () if _current_owner_uid(found, member, owner) is None]
 
 
 def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
     """Whether it belongs to an earlier set or pod with the same name."""
-    return any(_our_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
+    return any(_current_owner_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
 
 
 def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:

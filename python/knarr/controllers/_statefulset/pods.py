@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import STATEFUL_SETS
-from knarr.controllers._pods import pod_of
+from knarr.controllers._pods import pod_from_template
 from knarr.controllers.runtime.objects import controller_reference
 
 REVISION: Final = "controller-revision-hash"
@@ -148,7 +148,7 @@ def has_identity(pod: Pod) -> bool:
 
 def new_pod(found: StatefulSet, member: Member, template: dict[str, Any]) -> Object:
     """The pod of an ordinal, with its own name as hostname and a volume for each of its claims."""
-    pod = pod_of(template, found.reference())
+    pod = pod_from_template(template, found.reference())
     metadata = pod["metadata"]
     metadata["name"] = member.name
     metadata["labels"] = {**(metadata.get("labels") or {}), **identity_labels(member), REVISION: member.template}

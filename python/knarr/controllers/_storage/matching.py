@@ -7,7 +7,7 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Final
 
-from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_naming
+from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_with_claim_ref
 from knarr.controllers.runtime.declare import Identity, Views
 from knarr.kits.text.quantity import amount
 
@@ -25,12 +25,14 @@ class Matcher:
         access modes, then the smallest. taken: the names of volumes to skip."""
         reserved = [
             volume
-            for volume in volumes_naming(self._views, claim.namespace, claim.name)
+            for volume in volumes_with_claim_ref(self._views, claim.namespace, claim.name)
             if volume.name not in taken and _is_reserved(volume, claim)
         ]
         if reserved:
             # Prefer a volume whose binding has already begun.
-            return min(reserved, key=lambda volume: (volume.phase != "Bound", not volume.claim_uid, _rank(volume)))
+            return min(
+                reserved, key=lambda volume: (volume.phase != "Bound", not volume.claim_uid, _volume_sort_key(volume))
+            )
         return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
 
     def acceptable(self, claim: Claim, volumes: Iterable[Volume]) -> Iterator[Volume]:
@@ -53,16 +55,16 @@ class Matcher:
                 selected = {each.name for each in self._views[Identity].selected(selector, "")}
             if selected is not None and volume.name not in selected:
                 continue
-            if not mismatch(volume, claim) and (node is None or _is_accessible_from(volume, node)):
+            if not mismatch_reason(volume, claim) and (node is None or _is_accessible_from(volume, node)):
                 yield volume
 
     @cached_property
     def _free(self) -> list[Volume]:
         available = self._views[Volume].with_field("status.phase", "Available")
-        return sorted((volume for volume in available if volume.is_free), key=_rank)
+        return sorted((volume for volume in available if volume.is_free), key=_volume_sort_key)
 
 
-def mismatch(volume: Volume, claim: Claim) -> str:
+def mismatch_reason(volume: Volume, claim: Claim) -> str:
     """Why a claim cannot have a free volume, apart from nodes and labels; "" if it can."""
     if volume.deleted is not None:
         return f'the volume is marked for deletion "{volume.name}"'
@@ -99,7 +101,7 @@ def _is_too_small(volume: Volume, claim: Claim) -> bool:
     return amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
 
 
-def _rank(volume: Volume) -> tuple[int, Fraction, str]:
+def _volume_sort_key(volume: Volume) -> tuple[int, Fraction, str]:
     return len(set(volume.get("accessModes") or ())), amount(volume.get("capacity"), "storage"), volume.name
 
 

@@ -20,7 +20,7 @@ class FinalizerRow(Row, Protocol):
     def finalizers(self) -> list[str] | None: ...
 
 
-def is_held(row: FinalizerRow, finalizer: str) -> bool:
+def awaits_finalizer(row: FinalizerRow, finalizer: str) -> bool:
     """Whether the object is deleted, and waits for this finalizer."""
     return row.deleted is not None and finalizer in (row.finalizers or ())
 
@@ -29,13 +29,13 @@ def protect(resource: Resource, row: FinalizerRow, finalizer: str) -> list[Write
     """Adds the finalizer if it is missing, as after `kubectl replace`. A deleted object cannot get one."""
     if row.deleted is not None or finalizer in (row.finalizers or ()):
         return []
-    return [_replace(resource, row, [*(row.finalizers or ()), finalizer])]
+    return [_set_finalizers(resource, row, [*(row.finalizers or ()), finalizer])]
 
 
 def unprotect(resource: Resource, row: FinalizerRow, finalizer: str) -> Write:
-    return _replace(resource, row, [each for each in row.finalizers or () if each != finalizer])
+    return _set_finalizers(resource, row, [each for each in row.finalizers or () if each != finalizer])
 
 
-def _replace(resource: Resource, row: FinalizerRow, finalizers: list[str]) -> Write:
+def _set_finalizers(resource: Resource, row: FinalizerRow, finalizers: list[str]) -> Write:
     body = {"metadata": {"finalizers": finalizers or None}}
     return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, missing_ok=True)

@@ -188,7 +188,7 @@ def clear_selected_node(claim: Claim) -> Write:
     return patch_claim(claim, {"metadata": {"annotations": {SELECTED_NODE: None}}})
 
 
-def volumes_naming(views: Views, namespace: str, name: str) -> list[Volume]:
+def volumes_with_claim_ref(views: Views, namespace: str, name: str) -> list[Volume]:
     """The volumes whose claimRef has this name, with any uid."""
     found = views[Volume].with_field("spec.claimRef.name", name)
     return [volume for volume in found if volume.claim_key == (namespace, name)]

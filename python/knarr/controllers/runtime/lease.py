@@ -83,7 +83,7 @@ class Election:
     async def acquire(self) -> None:
         """Wait until this candidate holds the Lease."""
         while True:
-            if await self._try():
+            if await self._try_acquire_or_renew():
                 break
             await asyncio.sleep(_RETRY)
         _log.info("became leader", extra={"lease": self._name, "identity": self._identity})
@@ -106,7 +106,7 @@ class Election:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._valid_until - time.monotonic()):
                     await asyncio.sleep(_RETRY)
-                    await self._try()
+                    await self._try_acquire_or_renew()
         raise LostLease(f"{self._name} could not be renewed for {_RENEW_DEADLINE:.0f} s")
 
     async def release(self) -> None:
@@ -125,11 +125,11 @@ class Election:
             lease["spec"] |= {"holderIdentity": "", "leaseDurationSeconds": 1}
             await self._client.update(LEASES, self._name, lease, _NAMESPACE)
 
-    async def _try(self) -> bool:
+    async def _try_acquire_or_renew(self) -> bool:
         now, sent = format_micro_time(datetime.now(UTC)), time.monotonic()
         try:
             async with asyncio.timeout(_RENEW_DEADLINE / 2):
-                if not await self._take(now):
+                if not await self._acquire_or_renew(now):
                     return False
         except (AlreadyExists, Conflict, TimeoutError):
             return False
@@ -139,7 +139,7 @@ class Election:
         self._valid_until = sent + _RENEW_DEADLINE
         return True
 
-    async def _take(self, now: str) -> bool:
+    async def _acquire_or_renew(self, now: str) -> bool:
         ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION, "renewTime": now}
         try:
             lease = await self._client.get(LEASES, self._name, _NAMESPACE)

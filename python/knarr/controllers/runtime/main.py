@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr._core import View
-from knarr._released import earlier_order
+from knarr._released import accepts_legacy_order
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
@@ -39,7 +39,9 @@ _log = logging.getLogger(__name__)
 _LEASE: Final = "knarr-controllers"
 
 
-@earlier_order(5, "on_ready", "own_accounts", "metrics_port", "settings", when=lambda value: not isinstance(value, int))
+@accepts_legacy_order(
+    5, "on_ready", "own_accounts", "metrics_port", "settings", when=lambda value: not isinstance(value, int)
+)
 @dataclass(slots=True)
 class RunConfig:
     """The configuration of the controllers' process.
@@ -83,7 +85,7 @@ def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, A
         stop = _stop_on_signals()
         while not stop.is_set():
             config, outdated = configure()
-            await _until(outdated, serve(config, stop))
+            await _run_until(outdated, serve(config, stop))
 
     _run(serve_each())
 
@@ -114,13 +116,15 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
         stop = _stop_on_signals()
     async with HttpClient(connection, user_agent="knarr-controllers") as client:
         if not config.leader_elect:
-            return await lead(None, stop, lambda: _work(config, connection, client, lambda: True))
+            return await lead(None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True))
         async with HttpClient(connection, user_agent="knarr-controllers") as lease_client:
             election = Election(lease_client, config.lease, f"{socket.gethostname()}_{uuid.uuid4()}")
-            await lead(election, stop, lambda: _work(config, connection, client, election.is_held))
+            await lead(election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held))
 
 
-async def _work(config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool]) -> None:
+async def _watch_and_reconcile(
+    config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool]
+) -> None:
     """Keep the views up to date, and act on them: always, or while the server on this host leads."""
     controllers = load(config.controllers)
     operators = [each for each in config.controllers or () if isinstance(each, Controller)]
@@ -138,7 +142,7 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
     async def act(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
         try:
-            await _act(controllers, operators, settings, client, sources, credentials, metrics, may_act)
+            await _run_controllers(controllers, operators, settings, client, sources, credentials, metrics, may_act)
         finally:
             await credentials.close()
 
@@ -157,10 +161,10 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
         leadership = Leadership(client)
         while True:
             term = await leadership.wait_until_leading(sources.values())
-            await _until(leadership.wait_until_lost(term), act(connection.with_headers(**{HEADER: str(term)})))
+            await _run_until(leadership.wait_until_lost(term), act(connection.with_headers(**{HEADER: str(term)})))
 
 
-async def _until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:
+async def _run_until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:
     """Run `work` until it or `end` completes. Exceptions propagate."""
     tasks = [asyncio.create_task(end), asyncio.create_task(work)]
     try:
@@ -173,7 +177,7 @@ async def _until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _act(
+async def _run_controllers(
     controllers: list[Controller],
     operators: list[Controller],
     settings: dict[str, Any],
@@ -204,7 +208,7 @@ async def _act(
                     group.create_task(runner.run())
             _log.info("controllers work", extra={"controllers": [controller.name for controller in controllers]})
             if readers:  # after the start, because a stock server has some 50 more kinds to list
-                catalog = _follow_all(client, sources, readers, group)
+                catalog = _start_catalog(client, sources, readers, group)
                 await catalog.synced.wait()
                 for runner in readers:
                     group.create_task(runner.run())
@@ -213,7 +217,7 @@ async def _act(
             runner.leave()
 
 
-def _follow_all(
+def _start_catalog(
     client: HttpClient, sources: dict[Resource, Source], readers: list[Runner], group: asyncio.TaskGroup
 ) -> CatalogSources:
     """Start the catalog, and pass it to every controller that declares it."""

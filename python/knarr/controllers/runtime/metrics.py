@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kits.process_metrics import client_metrics, process_metrics
-from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, Type, exponential, text
+from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, Type, exponential_buckets, text
 from knarr.kits.system.paths import short_socket_path
 
 _log = logging.getLogger(__name__)
 
-_WAIT_BUCKETS: Final = exponential(1e-8, 10, 10)
+_WAIT_BUCKETS: Final = exponential_buckets(1e-8, 10, 10)
 _HELP: Final = {
     "told": "Keys that changes have woken.",
     "reconciles": "Calls of reconcile.",

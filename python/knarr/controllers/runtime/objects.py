@@ -48,7 +48,7 @@ def fnv32a(data: bytes) -> int:
     return value
 
 
-def safe_name(number: int) -> str:
+def safe_encode_hash(number: int) -> str:
     """A hash as a part of a name, in the format of Kubernetes' template hashes."""
     return "".join(_SAFE[ord(digit) % len(_SAFE)] for digit in str(number))
 
@@ -56,14 +56,14 @@ def safe_name(number: int) -> str:
 def stable_hash(value: Any, salt: str = "") -> str:
     """A short part of a name that depends only on the value."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":")) + salt
-    return safe_name(fnv32a(text.encode()))
+    return safe_encode_hash(fnv32a(text.encode()))
 
 
 def condition(conditions: Iterable[Object] | None, kind: str) -> Object | None:
     return next((found for found in conditions or () if found.get("type") == kind), None)
 
 
-def condition_set(conditions: list[Object], new: Object) -> list[Object]:
+def with_condition(conditions: list[Object], new: Object) -> list[Object]:
     """The list with one condition set, like Kubernetes' Set...Condition: unchanged if status and reason are the same,
     and with the old transition time if the status is the same."""
     current = condition(conditions, new["type"])

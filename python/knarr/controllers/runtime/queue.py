@@ -72,7 +72,7 @@ class WorkQueue:
             if before <= when:
                 return
             timer.cancel()
-        self._timers[key] = when, loop.call_later(seconds, self._due, key)
+        self._timers[key] = when, loop.call_later(seconds, self._on_timer, key)
 
     async def take(self) -> str:
         while (namespace := self._next_namespace()) is None:
@@ -88,7 +88,7 @@ class WorkQueue:
         self._metrics.depth = len(self._dirty)
         self._active[key] = namespace
         self._active_counts[namespace] += 1
-        self._wake()
+        self._wake_worker()
         return key
 
     def namespace(self, key: str) -> str:
@@ -103,7 +103,7 @@ class WorkQueue:
         if key in self._dirty:
             self._enqueue(key)
         else:
-            self._wake()
+            self._wake_worker()
 
     def retry(self, key: str) -> float:
         """Requeue the key after its back-off. Returns the delay in seconds."""
@@ -123,14 +123,14 @@ class WorkQueue:
         self._timers.clear()
         self._metrics.depth = 0
 
-    def _due(self, key: str) -> None:
+    def _on_timer(self, key: str) -> None:
         self._timers.pop(key, None)
         self.add(key)
 
     def _enqueue(self, key: str) -> None:
         self._ready.setdefault(self._namespace_of(key), deque()).append(key)
         self._ready_count += 1
-        self._wake()
+        self._wake_worker()
 
     def _next_namespace(self) -> str | None:
         for namespace in self._ready:  # skips at most one namespace per worker
@@ -138,7 +138,7 @@ class WorkQueue:
                 return namespace
         return None
 
-    def _wake(self) -> None:
+    def _wake_worker(self) -> None:
         while self._waiters and self._next_namespace() is not None:
             waiter = self._waiters.popleft()
             if not waiter.done():

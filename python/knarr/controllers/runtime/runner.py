@@ -35,7 +35,7 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.shares import Shares, has_namespace_keys
 from knarr.controllers.runtime.sources import Source
-from knarr.controllers.runtime.steps import step_of
+from knarr.controllers.runtime.steps import write_to_step
 from knarr.controllers.runtime.wakes import Every, Itself, Wakes
 from knarr.kits import clock
 from knarr.kits.tasks import supervise
@@ -107,9 +107,9 @@ class Runner:
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
-            source.read(subscription, lambda keys: self._add(keys_of(wakes, lens)))
+            source.read(subscription, lambda keys: self._enqueue_keys(keys_of(wakes, lens)))
         else:
-            source.read(subscription, self._add)
+            source.read(subscription, self._enqueue_keys)
 
     def follow_ownership(self, source: Source) -> None:
         """Track the objects of a resource as owners and dependents."""
@@ -121,7 +121,7 @@ class Runner:
         def enqueue_changes() -> bool:
             if self._owning.get(resource) != number:
                 return True
-            self._add(self._ownership.take(number))
+            self._enqueue_keys(self._ownership.take(number))
             return False
 
         source.park(enqueue_changes)
@@ -151,7 +151,7 @@ class Runner:
         found = found or next((row for lens in lenses for row in lens.owned_by(key)), None)
         return found.namespace if found else ""
 
-    def _add(self, keys: list[str]) -> None:
+    def _enqueue_keys(self, keys: list[str]) -> None:
         self._metrics.told += len(keys)
         now = asyncio.get_running_loop().time()
         for key in keys:
@@ -165,17 +165,17 @@ class Runner:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        self._add(list(self.controller.initial))
+        self._enqueue_keys(list(self.controller.initial))
         try:
             async with asyncio.TaskGroup() as group:
                 for _ in range(self.controller.workers + (_SPARE_WORKERS if self._shares else 0)):
-                    group.create_task(self._work())
+                    group.create_task(self._run_worker())
         finally:
             self.queue.close()
             for task in self._tasks:
                 task.cancel()
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         worker = asyncio.current_task()
         assert worker is not None
         turn_began = time.monotonic()
@@ -189,7 +189,7 @@ class Runner:
                 if not self._must_wait(key):
                     await self._wait_for_share(key)
                     async with self._serial_lock or nullcontext():
-                        await self._handle(key)
+                        await self._process_key(key)
             except (GeneratorExit, KeyboardInterrupt, SystemExit):
                 raise
             except BaseException as error:  # a panic in the core is no Exception
@@ -225,7 +225,7 @@ class Runner:
         except ApiError as error:
             _log.info("event not recorded", extra={"reason": event.reason, "error": str(error)})
             return
-        self._record(event, {})
+        self._record_event(event, {})
 
     def _must_wait(self, key: str) -> bool:
         """Whether the view has not received the writes of this key's last plan. If so, the source wakes the key
@@ -248,13 +248,13 @@ class Runner:
         self.queue.add_after(key, max(0.0, deadline - time.monotonic()))
         return True
 
-    async def _handle(self, key: str) -> None:
+    async def _process_key(self, key: str) -> None:
         await self._wait_for_lease()
         started = time.perf_counter()
         answers: dict[Question, Object | ApiError] = {}
         while isinstance(plan := await self._reconcile(key, answers), tuple):
             asked = time.perf_counter()
-            answers |= zip(plan, await self._ask(plan), strict=True)
+            answers |= zip(plan, await self._send_requests(plan), strict=True)
             if self._serial_lock is None:
                 await self._wait_for_share(key)
             started += time.perf_counter() - asked
@@ -262,7 +262,7 @@ class Runner:
         if all(write.subresource == "status" for write in plan.writes):
             delay = min(max((time.perf_counter() - started) * _DEBOUNCE_FACTOR, _DEBOUNCE_MIN), _DEBOUNCE_MAX)
             now = asyncio.get_running_loop().time()
-            self._debounced_until = _drop_old(self._debounced_until, now)
+            self._debounced_until = _drop_old_times(self._debounced_until, now)
             self._debounced_until[key] = now + delay
         early = self._drop_early_status(key, plan)
         failure = await self._execute(key, plan) if plan.writes or plan.events else None
@@ -294,14 +294,14 @@ class Runner:
     async def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...]:
         """Returns the controller's decision, or the requests that it needs first."""
         try:
-            plan = self._call(key, answers)
+            plan = self._call_reconcile(key, answers)
             return plan if isinstance(plan, Plan) else await _await_plan(plan)
         except Unanswered as question:
             return question.questions
         except Outdated:
             return Plan()
 
-    def _call(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | Awaitable[Plan]:
+    def _call_reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | Awaitable[Plan]:
         """Call reconcile on views that do not change until it returns."""
         started, cpu_before = time.perf_counter(), time.thread_time()
         for view in self._watched_views:
@@ -317,7 +317,7 @@ class Runner:
             if self._shares is not None:
                 self._shares.charge(self.queue.namespace(key), time.thread_time() - cpu_before)
 
-    async def _ask(self, questions: tuple[Question, ...]) -> list[Object | ApiError]:
+    async def _send_requests(self, questions: tuple[Question, ...]) -> list[Object | ApiError]:
         """Send the requests. Errors are returned, not raised."""
 
         async def ask(question: Question) -> Object | ApiError:
@@ -344,7 +344,7 @@ class Runner:
         others = max((write.group for write in plan.writes if write.subresource != "status"), default=0)
         relied_on = any(write.subresource == "status" and write.group < others for write in plan.writes)
         if wait <= 0 or relied_on:
-            self._status_written_at = _drop_old(self._status_written_at, now - _STATUS_INTERVAL)
+            self._status_written_at = _drop_old_times(self._status_written_at, now - _STATUS_INTERVAL)
             self._status_written_at[key] = now
             return None
         plan.writes = [write for write in plan.writes if write.subresource != "status"]
@@ -357,7 +357,7 @@ class Runner:
         except ApiError as error:
             return error
         for event in plan.events:
-            self._record(event, {})
+            self._record_event(event, {})
         failure = await self._execute_writes(client, key, plan.writes)
         if failure is not None and plan.failed is not None and not isinstance(failure, Conflict):
             await self._execute_writes(client, key, plan.failed(failure.message))
@@ -366,7 +366,7 @@ class Runner:
     async def _execute_writes(self, client: HttpClient, key: str, writes: list[Write]) -> ApiError | None:
         """Sends the writes and records their Events. Returns the first failure."""
         self._metrics.writes += len(writes)
-        steps = [step_of(write) for write in writes]
+        steps = [write_to_step(write) for write in writes]
         if self._shares is None or self._serial_lock:
             outcomes = await client.execute(steps)
         else:
@@ -377,20 +377,20 @@ class Runner:
             if isinstance(outcome, ApiError):
                 failure = failure or outcome
                 if write.on_failure is not None and not isinstance(outcome, Conflict):
-                    self._record(write.on_failure, {"error": outcome.message, "name": write.name})
+                    self._record_event(write.on_failure, {"error": outcome.message, "name": write.name})
             elif outcome is not None:
                 source = self._sources.get(write.resource)
                 if source is not None and write.verb == "delete":
-                    self._expect(key, source, 0, write.uid)
+                    self._expect_write(key, source, 0, write.uid)
                 elif source is not None and write.verb != "deletecollection":
                     newest[source] = max(newest.get(source, 0), outcome.revision)
                 if write.on_success is not None:
-                    self._record(write.on_success, {"name": outcome.name or write.name})
+                    self._record_event(write.on_success, {"name": outcome.name or write.name})
         for source, revision in newest.items():
-            self._expect(key, source, revision, "")
+            self._expect_write(key, source, revision, "")
         return failure
 
-    def _expect(self, key: str, source: Source, revision: int, uid: str) -> None:
+    def _expect_write(self, key: str, source: Source, revision: int, uid: str) -> None:
         """Do not reconcile the key again before the view has reached this revision, or knows that this uid is being
         deleted."""
         entry = (source, revision, uid, time.monotonic() + _EXPECT_MAX)
@@ -401,7 +401,7 @@ class Runner:
             self._expected = {key: each for key, each in pending if not all(_is_observed(*one) for one in each)}
             self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))
 
-    def _record(self, event: Event, words: dict[str, str]) -> None:
+    def _record_event(self, event: Event, words: dict[str, str]) -> None:
         if self._recorder is None:
             return
         message = event.message
@@ -425,7 +425,7 @@ async def _await_plan(result: object) -> Plan:
     return plan
 
 
-def _drop_old(times: dict[str, float], after: float) -> dict[str, float]:
+def _drop_old_times(times: dict[str, float], after: float) -> dict[str, float]:
     """Drop the times up to `after`, once there are many."""
     return times if len(times) < _TIMES_MAX else {key: at for key, at in times.items() if at > after}
 

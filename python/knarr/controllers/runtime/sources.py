@@ -133,7 +133,7 @@ class CatalogSources:
             # The objects of an aggregated API that is down still exist, so their views stay.
             stale = {failure.partition(":")[0] for failure in failures}
             kept = {resource: _FOLLOWED_VERBS for resource in self.catalog.entries if resource.api_version in stale}
-            unlisted = await self._follow(list((resources | kept).items()))
+            unlisted = await self._update_catalog(list((resources | kept).items()))
             self.catalog.api_services = api_services
             self.catalog.singly_deleted = frozenset(
                 resource for resource, verbs in resources.items() if "deletecollection" not in verbs
@@ -144,7 +144,7 @@ class CatalogSources:
             self.catalog.complete = not failures
             self.synced.set()
             for resource, message in unlisted.items():
-                await self._report(resource, message)
+                await self._report_list_failure(resource, message)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD):
                     await self._changed.wait()
@@ -154,14 +154,14 @@ class CatalogSources:
         rows = source.view.lens(ApiService, paths_of(ApiService)).all() if source else ()
         return frozenset(row.uid for row in rows if row.service)
 
-    async def _report(self, resource: Resource, message: str) -> None:
+    async def _report_list_failure(self, resource: Resource, message: str) -> None:
         definitions = self._shared.get(CUSTOM_RESOURCE_DEFINITIONS)
         row = definitions.meta.get("", resource.group_resource) if definitions else None
         if row is not None:
             regarding = reference(CUSTOM_RESOURCE_DEFINITIONS, "", row.name, row.uid)
             await self._on_unlisted(Event(regarding, "ListFailed", message, "Warning"))
 
-    async def _follow(self, resources: Sequence[tuple[Resource, frozenset[str]]]) -> dict[Resource, str]:
+    async def _update_catalog(self, resources: Sequence[tuple[Resource, frozenset[str]]]) -> dict[Resource, str]:
         """Update the catalog. Returns the resources that cannot be listed, each with a message."""
         entries: dict[Resource, Lens[Meta]] = {}
         unseen: list[Resource] = []

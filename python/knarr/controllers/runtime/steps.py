@@ -12,7 +12,7 @@ from knarr.controllers.runtime.plan import Write
 _JSON = "application/json"
 
 
-def step_of(write: Write) -> Step:
+def write_to_step(write: Write) -> Step:
     """Convert one write to a request, with its preconditions in the place that the verb requires."""
     resource, namespace, name = write.resource, write.namespace, write.name
     done = "missing" if write.missing_ok else "exists" if write.exists_ok else ""
@@ -24,7 +24,7 @@ def step_of(write: Write) -> Step:
             method, path = "PUT", resource.path(namespace, name, write.subresource)
         case "patch":
             method, path = "PATCH", resource.path(namespace, name, write.subresource)
-            body, content_type = _conditional(write), PATCH_TYPES[write.patch_type]
+            body, content_type = _with_preconditions(write), PATCH_TYPES[write.patch_type]
         case "delete":
             method, path = "DELETE", resource.path(namespace, name)
             checks = Preconditions(write.uid, str(write.revision) if write.revision else "")
@@ -36,7 +36,7 @@ def step_of(write: Write) -> Step:
     return write.group, method, path, body, content_type, done, absent
 
 
-def _conditional(write: Write) -> Any:
+def _with_preconditions(write: Write) -> Any:
     """A patch that is refused if the object was replaced or is newer."""
     if not isinstance(write.body, dict) or not (write.uid or write.revision):
         return write.body

@@ -60,10 +60,10 @@ class Writer(io.RawIOBase):
             ephemeral = new_identity()
             share = recipient_of(ephemeral)
             wrapped = _wrapping_cipher(ephemeral, recipient, share + recipient).encrypt(bytes(12), file_key, None)
-            header += b"-> X25519 %s\n%s\n" % (_encode(share), _encode(wrapped))
+            header += b"-> X25519 %s\n%s\n" % (_encode_base64(share), _encode_base64(wrapped))
         header += b"---"
-        file.write(b"%s %s\n%s" % (header, _encode(_mac(file_key, header)), nonce))
-        self._file, self._cipher = file, ChaCha20Poly1305(_derive(file_key, nonce, b"payload"))
+        file.write(b"%s %s\n%s" % (header, _encode_base64(_mac(file_key, header)), nonce))
+        self._file, self._cipher = file, ChaCha20Poly1305(_derive_key(file_key, nonce, b"payload"))
         self._pending, self._count = bytearray(), 0
 
     def writable(self) -> bool:
@@ -72,13 +72,13 @@ class Writer(io.RawIOBase):
     def write(self, data: Any) -> int:
         self._pending += data
         while len(self._pending) > CHUNK_BYTES:  # a full chunk may be the last one
-            self._emit(last=False)
+            self._write_chunk(last=False)
         return len(data)
 
     def finish(self) -> None:
-        self._emit(last=True)
+        self._write_chunk(last=True)
 
-    def _emit(self, *, last: bool) -> None:
+    def _write_chunk(self, *, last: bool) -> None:
         self._file.write(self._cipher.encrypt(_nonce(self._count, last), self._pending[:CHUNK_BYTES], None))
         del self._pending[:CHUNK_BYTES]
         self._count += 1
@@ -89,7 +89,7 @@ class Reader(io.RawIOBase):
     after it was read to the end."""
 
     def __init__(self, file: IO[bytes], identities: Sequence[bytes]) -> None:
-        self._chunks = _chunks(file, _file_key(file, identities))
+        self._chunks = _decrypt_chunks(file, _unwrap_file_key(file, identities))
         self._rest = memoryview(b"")
 
     def readable(self) -> bool:
@@ -102,7 +102,7 @@ class Reader(io.RawIOBase):
         return count
 
 
-def _file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
+def _unwrap_file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
     header, line = bytearray(), b""
     while not line.startswith(b"---") and (line := file.readline(_HEADER_BYTES_MAX - len(header))):
         header += line
@@ -114,7 +114,7 @@ def _file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
             continue
         if [len(each) for each in (*shares, body)] != [43, 43]:
             raise Damaged("the header is invalid")
-        share, wrapped = _decode(shares[0]), _decode(body)
+        share, wrapped = _decode_base64(shares[0]), _decode_base64(body)
         for identity in identities:
             try:
                 key = _wrapping_cipher(identity, share, share + recipient_of(identity)).decrypt(
@@ -124,14 +124,14 @@ def _file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
                 continue
             except ValueError:
                 raise Damaged("the header has an invalid key") from None
-            if not hmac.compare_digest(_mac(key, bytes(header[: -len(line)]) + b"---"), _decode(line[4:-1])):
+            if not hmac.compare_digest(_mac(key, bytes(header[: -len(line)]) + b"---"), _decode_base64(line[4:-1])):
                 raise Damaged("the header was changed")
             return key
     raise NoMatchingKey
 
 
-def _chunks(file: IO[bytes], file_key: bytes) -> Iterator[bytes]:
-    cipher = ChaCha20Poly1305(_derive(file_key, file.read(16), b"payload"))
+def _decrypt_chunks(file: IO[bytes], file_key: bytes) -> Iterator[bytes]:
+    cipher = ChaCha20Poly1305(_derive_key(file_key, file.read(16), b"payload"))
     following, count = file.read(CHUNK_BYTES + _TAG_BYTES), 0
     while True:
         chunk, following = following, file.read(CHUNK_BYTES + _TAG_BYTES)
@@ -149,28 +149,28 @@ def _chunks(file: IO[bytes], file_key: bytes) -> Iterator[bytes]:
 
 def _wrapping_cipher(private: bytes, public: bytes, salt: bytes) -> ChaCha20Poly1305:
     secret = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(public))
-    return ChaCha20Poly1305(_derive(secret, salt, b"age-encryption.org/v1/X25519"))
+    return ChaCha20Poly1305(_derive_key(secret, salt, b"age-encryption.org/v1/X25519"))
 
 
-def _derive(secret: bytes, salt: bytes, info: bytes) -> bytes:
+def _derive_key(secret: bytes, salt: bytes, info: bytes) -> bytes:
     return HKDF(SHA256(), 32, salt, info).derive(secret)
 
 
 def _mac(file_key: bytes, header: bytes) -> bytes:
-    return hmac.digest(_derive(file_key, b"", b"header"), header, "sha256")
+    return hmac.digest(_derive_key(file_key, b"", b"header"), header, "sha256")
 
 
 def _nonce(count: int, last: bool) -> bytes:
     return count.to_bytes(11, "big") + bytes([last])
 
 
-def _encode(data: bytes) -> bytes:
+def _encode_base64(data: bytes) -> bytes:
     return base64.b64encode(data).rstrip(b"=")
 
 
-def _decode(text: bytes) -> bytes:
+def _decode_base64(text: bytes) -> bytes:
     """Decode 43 characters of unpadded base64 into 32 bytes."""
     data = base64.b64decode(text + b"=") if re.fullmatch(rb"[A-Za-z0-9+/]{43}", text) else b""
-    if _encode(data) != text:
+    if _encode_base64(data) != text:
         raise Damaged("the header is invalid")
     return data

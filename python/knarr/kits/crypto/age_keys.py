@@ -13,16 +13,16 @@ _DIGITS: Final = 52  # of five bits each; the last four bits are zero
 
 
 def format_recipient(key: bytes) -> str:
-    return _encode(_RECIPIENT, key)
+    return _encode_bech32(_RECIPIENT, key)
 
 
 def format_identity(key: bytes) -> str:
-    return _encode(_IDENTITY, key).upper()
+    return _encode_bech32(_IDENTITY, key).upper()
 
 
 def parse_recipient(text: str) -> bytes:
     """Parse a public key, `age1...`. Raises ValueError."""
-    key = _decode(_RECIPIENT, text)
+    key = _decode_bech32(_RECIPIENT, text)
     if not any(key):
         raise ValueError("the key is zero")
     return key
@@ -33,7 +33,7 @@ def parse_identities(text: str) -> list[bytes]:
     keys = []
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         try:
-            keys += [_decode(_IDENTITY, line.lower())] if line and not line.startswith("#") else []
+            keys += [_decode_bech32(_IDENTITY, line.lower())] if line and not line.startswith("#") else []
         except ValueError:
             raise ValueError(f"line {number}: expected a private key, AGE-SECRET-KEY-1...") from None
     if not keys:
@@ -41,25 +41,25 @@ def parse_identities(text: str) -> list[bytes]:
     return keys
 
 
-def _encode(prefix: str, key: bytes) -> str:
-    data = _digits(int.from_bytes(key, "big") << 4, _DIGITS)
+def _encode_bech32(prefix: str, key: bytes) -> str:
+    data = _base32_digits(int.from_bytes(key, "big") << 4, _DIGITS)
     checksum = 1
     for digit in [*(ord(c) >> 5 for c in prefix), 0, *(ord(c) & 31 for c in prefix), *data, *[0] * 6]:
         top, checksum = checksum >> 25, (checksum & 0x1FFFFFF) << 5 ^ digit
         for bit, term in enumerate(_GENERATOR):
             checksum ^= term if top >> bit & 1 else 0
-    return f"{prefix}1" + "".join(_ALPHABET[digit] for digit in [*data, *_digits(checksum ^ 1, 6)])
+    return f"{prefix}1" + "".join(_ALPHABET[digit] for digit in [*data, *_base32_digits(checksum ^ 1, 6)])
 
 
-def _decode(prefix: str, text: str) -> bytes:
+def _decode_bech32(prefix: str, text: str) -> bytes:
     number = 0
     for character in text.removeprefix(f"{prefix}1")[:_DIGITS]:
         number = number << 5 | _ALPHABET.index(character)
     key = (number >> 4).to_bytes(KEY_BYTES, "big")
-    if _encode(prefix, key) != text:
+    if _encode_bech32(prefix, key) != text:
         raise ValueError("wrong checksum")
     return key
 
 
-def _digits(number: int, count: int) -> list[int]:
+def _base32_digits(number: int, count: int) -> list[int]:
     return [number >> 5 * place & 31 for place in reversed(range(count))]

@@ -25,7 +25,7 @@ PEM = serialization.Encoding.PEM
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
+class CertificateSpec:
     """The contents of a certificate."""
 
     file: str
@@ -63,7 +63,7 @@ def make_key() -> ec.EllipticCurvePrivateKey:
 
 
 def sign(
-    leaf: Leaf,
+    leaf: CertificateSpec,
     public_key: ec.EllipticCurvePublicKey,
     authority: x509.Certificate,
     authority_key: ec.EllipticCurvePrivateKey,
@@ -92,7 +92,7 @@ def sign(
     return builder.sign(authority_key, hashes.SHA256())
 
 
-def request(key: ec.EllipticCurvePrivateKey) -> str:
+def create_signing_request(key: ec.EllipticCurvePrivateKey) -> str:
     """A certificate signing request (PEM) for this key. It contains no name, because the signer decides about the
     contents."""
     made = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
@@ -119,7 +119,7 @@ def general_names(names: Iterable[str]) -> list[x509.GeneralName]:
     return made
 
 
-def certificate_of(pem: str) -> x509.Certificate:
+def parse_certificate(pem: str) -> x509.Certificate:
     """Raises ValueError for invalid PEM."""
     return x509.load_pem_x509_certificate(pem.encode())
 

@@ -10,7 +10,7 @@ import re
 _BLOCK = re.compile(r"-----BEGIN [A-Z ]+-----.*?-----END [A-Z ]+-----", re.DOTALL)
 
 
-def blocks(text: str) -> list[str]:
+def pem_blocks(text: str) -> list[str]:
     """The certificates or keys in a text, each with its final newline."""
     return [f"{block}\n" for block in _BLOCK.findall(text)]
 

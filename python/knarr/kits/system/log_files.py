@@ -10,7 +10,7 @@ from knarr.kits.system.paths import write_atomic
 LOG_BYTES_MAX = 16 << 20
 
 
-def trim(path: Path) -> None:
+def rotate_if_large(path: Path) -> None:
     """Empty a log that has more than LOG_BYTES_MAX, and keep its end as NAME.1.
 
     The writer keeps the file open, so the text is copied and the file truncated, like with logrotate's copytruncate.

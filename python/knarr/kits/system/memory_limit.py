@@ -36,7 +36,7 @@ def cgroup_limits(process: Path) -> Iterator[int]:
         for _, controllers, path in groups:
             if controller in controllers.split(",") and PurePosixPath(path).is_relative_to(root):
                 own = PurePosixPath(path).relative_to(root)
-                yield from _numbers([mounted_at / group / file for group in (own, *own.parents) for file in files])
+                yield from _read_limits([mounted_at / group / file for group in (own, *own.parents) for file in files])
 
 
 def _lines(file: Path) -> list[str]:
@@ -47,7 +47,7 @@ def _unescape(path: str) -> str:
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), path)
 
 
-def _numbers(files: list[Path]) -> Iterator[int]:
+def _read_limits(files: list[Path]) -> Iterator[int]:
     for file in files:
         with suppress(OSError, ValueError):  # the root has no such file, and `max` is no limit
             yield int(file.read_text())

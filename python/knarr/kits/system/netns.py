@@ -28,7 +28,7 @@ def own_inode() -> int:
 
 def find(inode: int) -> int | None:
     """A descriptor of the namespace with this inode, which the caller must close; None if it cannot be found."""
-    for path in holders(inode):
+    for path in candidate_paths(inode):
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
@@ -39,7 +39,7 @@ def find(inode: int) -> int | None:
     return None
 
 
-def holders(inode: int) -> Iterator[str]:
+def candidate_paths(inode: int) -> Iterator[str]:
     """Files through which the namespace may be opened: those of this thread, of mounts, and of processes."""
     yield OWN
     yield from mount_points(inode)

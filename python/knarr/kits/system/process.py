@@ -170,9 +170,9 @@ class Process:
             threads = os.listdir(directory / "task")
         except OSError:
             return 0.0
-        schedules = (_read(directory / "task" / thread / "schedstat").split() for thread in threads)
+        schedules = (_read_proc_file(directory / "task" / thread / "schedstat").split() for thread in threads)
         queued_ns = sum(int(fields[1]) for fields in schedules if fields)
-        counters = dict(line.split(": ") for line in _read(directory / "io").splitlines())
+        counters = dict(line.split(": ") for line in _read_proc_file(directory / "io").splitlines())
         disk_bytes = int(counters.get("read_bytes", 0)) + int(counters.get("write_bytes", 0))
         return self.cpu_seconds() + queued_ns / 1e9 + disk_bytes / SLOW_DISK_BYTES_PER_SECOND
 
@@ -183,7 +183,7 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
-def running(*arguments: bytes) -> list[Process]:
+def find_by_arguments(*arguments: bytes) -> list[Process]:
     """The processes with these arguments, in this order, in their command lines; oldest first."""
     wanted = b"\0" + b"\0".join(arguments) + b"\0"
     found = []
@@ -212,7 +212,7 @@ def stat_fields(path: str) -> list[str]:
     return text[text.rindex(")") + 2 :].split()
 
 
-def _read(path: Path) -> str:
+def _read_proc_file(path: Path) -> str:
     """A file of /proc; "" if its process has ended or the kernel was built without it."""
     try:
         return path.read_text()

@@ -46,7 +46,7 @@ def format_value(value: Any) -> str:
         case bool():
             return "true" if value else "false"
         case float():
-            return number(value)
+            return format_float(value)
         case dict():
             return f"map[{' '.join(f'{key}:{format_value(value[key])}' for key in sorted(value))}]"
         case list():
@@ -69,7 +69,7 @@ def format_go_syntax(value: Any) -> str:
     return format_value(value)
 
 
-def number(value: float) -> str:
+def format_float(value: float) -> str:
     """Format with as few digits as possible, and with an exponent from a million on: `1.5`, `1e+06`."""
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
@@ -147,7 +147,7 @@ def _format_verb(value: Any, verb: str, flags: str, precision: int | None) -> st
         case "f" | "F" | "e" | "E" if isinstance(value, float):
             return f"{value:{'+' if '+' in flags else ''}.{6 if precision is None else precision}{verb}}"
         case "g" | "G" if isinstance(value, float):
-            return number(value) if precision is None else f"{value:.{precision}{verb}}"
+            return format_float(value) if precision is None else f"{value:.{precision}{verb}}"
         case "s" | "d" | "q" if isinstance(value, dict):
             pairs = (
                 f"{_format_verb(key, verb, '', None)}:{_format_verb(value[key], verb, '', None)}"

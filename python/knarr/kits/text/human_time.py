@@ -21,22 +21,22 @@ def duration(seconds: float) -> str:
     if total < 2 * _MINUTE:
         return f"{max(total, 0)}s"
     if total < 10 * _MINUTE:
-        return _pair(total, _MINUTE, "m", 1, "s")
+        return _format_two_units(total, _MINUTE, "m", 1, "s")
     if total < 3 * _HOUR:
         return f"{total // _MINUTE}m"
     if total < 8 * _HOUR:
-        return _pair(total, _HOUR, "h", _MINUTE, "m")
+        return _format_two_units(total, _HOUR, "h", _MINUTE, "m")
     if total < 2 * _DAY:
         return f"{total // _HOUR}h"
     if total < 8 * _DAY:
-        return _pair(total, _DAY, "d", _HOUR, "h")
+        return _format_two_units(total, _DAY, "d", _HOUR, "h")
     if total < 2 * _YEAR:
         return f"{total // _DAY}d"
     if total < 8 * _YEAR:
-        return _pair(total, _YEAR, "y", _DAY, "d")
+        return _format_two_units(total, _YEAR, "y", _DAY, "d")
     return f"{total // _YEAR}y"
 
 
-def _pair(total: int, large: int, large_name: str, small: int, small_name: str) -> str:
+def _format_two_units(total: int, large: int, large_name: str, small: int, small_name: str) -> str:
     rest = total % large // small
     return f"{total // large}{large_name}" + (f"{rest}{small_name}" if rest else "")

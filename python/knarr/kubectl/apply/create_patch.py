@@ -22,7 +22,7 @@ from itertools import product
 from typing import Any, Final, NamedTuple
 
 from knarr.kits.objects import Object
-from knarr.kubectl.apply.patch_schema import Rule, Schema, UnknownField
+from knarr.kubectl.apply.patch_schema import MergeRule, Schema, UnknownField
 from knarr.kubectl.errors import CommandError
 from knarr.values import merged
 
@@ -42,12 +42,12 @@ class _DiffOptions(NamedTuple):
 # ---- strategic merge patches ----
 
 
-def strategic(schema: Schema, old: Object, new: Object) -> Object:
+def two_way_strategic_patch(schema: Schema, old: Object, new: Object) -> Object:
     """The patch from `old` to `new`. Raises CommandError if the objects do not fit the schema."""
     return _difference(schema, old, new, _DiffOptions())
 
 
-def strategic_apply(schema: Schema, applied: Object, wanted: Object, live: Object) -> Object:
+def three_way_strategic_patch(schema: Schema, applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object. Raises CommandError if the objects do not fit the schema."""
     changes = _difference(schema, live, wanted, _DiffOptions(deletions=False))
     deletions = _difference(schema, applied, wanted, _DiffOptions(changes=False))
@@ -99,7 +99,7 @@ def _diff_list(schema: Schema, name: str, old: list[Any], new: list[Any], want: 
         return {name: new} if want.changes and new else {}
     kinds = {type(item) for item in [*old, *new]}
     if len(kinds) > 1:
-        raise CommandError(f"list element types are not identical: {_text([old, new])}")
+        raise CommandError(f"list element types are not identical: {_format_go_value([old, new])}")
     parts = _diff_object_list(inner, rule, old, new, want) if dict in kinds else _diff_scalar_list(old, new, want)
     return {prefix + name: items for prefix, items in zip(("", _DELETE, _ORDER), parts, strict=True) if items}
 
@@ -108,10 +108,12 @@ ListDiff = tuple[list[Any], list[Any], list[Any]]
 """For one list: items to merge, plain values to delete, and the order of the result."""
 
 
-def _diff_object_list(schema: Schema, rule: Rule, old: list[Object], new: list[Object], want: _DiffOptions) -> ListDiff:
+def _diff_object_list(
+    schema: Schema, rule: MergeRule, old: list[Object], new: list[Object], want: _DiffOptions
+) -> ListDiff:
     changed: list[Object] = []
     deleted: list[Object] = []
-    for before, after in _pairs(old, new, lambda item: _text(_key(item, rule.key))):
+    for before, after in _pair_by_key(old, new, lambda item: _format_go_value(_merge_key_value(item, rule.key))):
         if before is None:
             changed += [after] if want.changes else []
         elif after is None:
@@ -125,15 +127,15 @@ def _diff_object_list(schema: Schema, rule: Rule, old: list[Object], new: list[O
 
 
 def _diff_scalar_list(old: list[Any], new: list[Any], want: _DiffOptions) -> ListDiff:
-    pairs = _pairs(old, new, _text)
+    pairs = _pair_by_key(old, new, _format_go_value)
     added = [after for before, after in pairs if before is None] if want.changes else []
     deleted = [before for before, after in pairs if after is None] if want.deletions else []
     # kubectl sorts the old values before it compares them, so some equal lists get an order, too
-    moved = want.changes and sorted(old, key=_text) != new
+    moved = want.changes and sorted(old, key=_format_go_value) != new
     return sorted(added, key=new.index), list(dict.fromkeys(deleted)), new if deleted or moved else []
 
 
-def _pairs(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tuple[Any, Any]]:
+def _pair_by_key(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tuple[Any, Any]]:
     """The items of both lists, sorted by a key and matched by it; None where one has no match. Two items of one list
     may have the same key, such as the TCP and the UDP port 53. Like kubectl, match the last ones first."""
     before, after = sorted(reversed(old), key=key), sorted(reversed(new), key=key)
@@ -178,13 +180,13 @@ def _in_order(items: list[Object], order: Sequence[Object], key: str) -> list[Ob
     return sorted(items, key=lambda item: keys.index(item[key]))
 
 
-def _key(item: Object, key: str) -> Any:
+def _merge_key_value(item: Object, key: str) -> Any:
     if key not in item:
-        raise CommandError(f"map: {_text(item)} does not contain declared merge key: {key}")
+        raise CommandError(f"map: {_format_go_value(item)} does not contain declared merge key: {key}")
     return item[key]
 
 
-def _text(value: Any) -> str:
+def _format_go_value(value: Any) -> str:
     """Format a value like Go's %v."""
     match value:
         case None:
@@ -192,36 +194,38 @@ def _text(value: Any) -> str:
         case bool():
             return str(value).lower()
         case dict():
-            return f"map[{' '.join(f'{key}:{_text(value[key])}' for key in sorted(value))}]"
+            return f"map[{' '.join(f'{key}:{_format_go_value(value[key])}' for key in sorted(value))}]"
         case list():
-            return f"[{' '.join(map(_text, value))}]"
+            return f"[{' '.join(map(_format_go_value, value))}]"
     return str(value)
 
 
 # ---- JSON merge patches ----
 
 
-def merge(old: Object, new: Object) -> Object:
+def two_way_merge_patch(old: Object, new: Object) -> Object:
     """The patch from `old` to `new`."""
     patch: Object = {name: None for name in old if name not in new}
     for name, value in new.items():
         before: Any = old.get(name)
         if name in old and isinstance(before, dict) and isinstance(value, dict):
-            inner = merge(before, value)
+            inner = two_way_merge_patch(before, value)
             patch |= {name: inner} if inner else {}
         elif name not in old or not json_equal(before, value):
             patch[name] = value
     return patch
 
 
-def merge_apply(applied: Object, wanted: Object, live: Object) -> Object:
+def three_way_merge_patch(applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object."""
-    return dict(merged(_deletions(merge(applied, wanted)), _without_nulls(merge(live, wanted))))
+    return dict(
+        merged(_only_deletions(two_way_merge_patch(applied, wanted)), _without_nulls(two_way_merge_patch(live, wanted)))
+    )
 
 
-def _deletions(patch: Object) -> Object:
+def _only_deletions(patch: Object) -> Object:
     """What a patch deletes."""
-    inner = {name: _deletions(value) if isinstance(value, dict) else value for name, value in patch.items()}
+    inner = {name: _only_deletions(value) if isinstance(value, dict) else value for name, value in patch.items()}
     return {name: value for name, value in inner.items() if value is None or (isinstance(value, dict) and value)}
 
 
@@ -240,7 +244,7 @@ def _without_nulls(patch: Object) -> Object:
 # ---- both ----
 
 
-def conflicts(schema: Schema | None, left: Object, right: Object, path: str = "") -> Iterator[str]:
+def conflicting_fields(schema: Schema | None, left: Object, right: Object, path: str = "") -> Iterator[str]:
     """The fields that two patches change in different ways. schema None: no list is merged."""
     if left.get(_DIRECTIVE) != right.get(_DIRECTIVE):
         yield path
@@ -248,15 +252,15 @@ def conflicts(schema: Schema | None, left: Object, right: Object, path: str = ""
     for name in sorted(name for name in left.keys() & right.keys() if not name.startswith("$")):
         ours, theirs = left[name], right[name]
         try:
-            inner, rule = schema.field(name) if schema else (None, Rule())
+            inner, rule = schema.field(name) if schema else (None, MergeRule())
         except UnknownField:
-            inner, rule = None, Rule()
+            inner, rule = None, MergeRule()
         if isinstance(ours, dict) and isinstance(theirs, dict):
-            yield from conflicts(inner, ours, theirs, f"{path}.{name}")
+            yield from conflicting_fields(inner, ours, theirs, f"{path}.{name}")
         elif isinstance(ours, list) and isinstance(theirs, list) and rule.strategy == "merge":
             for item, other in product(ours, theirs) if rule.key else ():
                 if item[rule.key] == other[rule.key]:
-                    yield from conflicts(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
+                    yield from conflicting_fields(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
         elif not json_equal(ours, theirs):
             yield f"{path}.{name}"
 

@@ -27,24 +27,26 @@ _RETRY: Final = "This is non-fatal and will be retried next time you apply. Erro
 Entry = dict[str, Any]
 
 
-def manager(flags: Flags) -> str:
+def field_manager_name(flags: Flags) -> str:
     """The name of the field manager."""
     name: str = flags.field_manager
     return SERVER_SIDE if flags.server_side and not flags.is_given("field-manager") else name
 
 
-def migrate(session: Session, place: Place, item: Object, query: Mapping[str, str]) -> tuple[Object, bool]:
+def migrate_to_server_side(
+    session: Session, place: Place, item: Object, query: Mapping[str, str]
+) -> tuple[Object, bool]:
     """Transfer field ownership. item: the result of a server-side apply, and query its parameters. Returns the object's
     new state, and whether the configuration must be applied again. Failures are only warnings."""
     owner = query["fieldManager"]
     try:
-        if owner == SERVER_SIDE and last_applied(item) and not _owners(item, "Apply"):
+        if owner == SERVER_SIDE and last_applied(item) and not _last_applied_owners(item, "Apply"):
             item = _keep_annotation(session, place, item, query)
     except ApiError as error:
         what = "failed to migrate kubectl.kubernetes.io/last-applied-configuration for Server-Side Apply."
         session.warn(f"Warning: {what} {_RETRY} {error.message}")
         return item, False
-    old = {entry["manager"] for entry in _owners(item, "Update")}
+    old = {entry["manager"] for entry in _last_applied_owners(item, "Update")}
     try:
         for attempt in range(_RETRIES):
             entries = item["metadata"].get("managedFields") or []
@@ -77,7 +79,7 @@ def _keep_annotation(session: Session, place: Place, item: Object, query: Mappin
     return session.patch(place.path(), "apply", only, {**query, "fieldManager": _ANNOTATION})
 
 
-def _owners(item: Object, operation: str) -> list[Entry]:
+def _last_applied_owners(item: Object, operation: str) -> list[Entry]:
     """The managedFields entries that own the last-applied annotation."""
     path = ("f:metadata", "f:annotations", f"f:{LAST_APPLIED}")
     found = []

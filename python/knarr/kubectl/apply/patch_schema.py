@@ -22,7 +22,7 @@ class UnknownField(CommandError):
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class MergeRule:
     """How a patch merges a field."""
 
     strategy: str = ""  # `merge`, `replace`, or "" for the usual one: objects are merged, lists replaced
@@ -37,10 +37,10 @@ class Schema:
     types: Sequence[Mapping[str, Any]]  # the table
     shape: str  # `#12` (a type in the table), `[]string`, `{}#12`
 
-    def field(self, name: str) -> tuple[Schema, Rule]:
+    def field(self, name: str) -> tuple[Schema, MergeRule]:
         """The type of a field, or of the items if it is a list. Raises UnknownField."""
         if self.shape.startswith("{}"):
-            return Schema(self.types, self.shape[2:].removeprefix("[]")), Rule()
+            return Schema(self.types, self.shape[2:].removeprefix("[]")), MergeRule()
         if not self.shape.startswith("#"):
             raise UnknownField(f'unable to find api field "{name}"')
         known = self.types[int(self.shape[1:])]
@@ -48,7 +48,7 @@ class Schema:
             if each["n"] == name:
                 words = each.get("ps", "").split(",")
                 strategy = next((word for word in words if word != "retainKeys"), "")
-                rule = Rule(strategy, each.get("pk", ""), "retainKeys" in words)
+                rule = MergeRule(strategy, each.get("pk", ""), "retainKeys" in words)
                 return Schema(self.types, each["s"].removeprefix("[]")), rule
         struct = known["n"].rpartition(".")[2]
         raise UnknownField(f'unable to find api field in struct {struct} for the json field "{name}"')
@@ -59,12 +59,12 @@ def schema(api_version: str, kind: str) -> Schema | None:
     """The type of a built-in kind. None for others: they have no strategic merge patch."""
     group, _, version = api_version.rpartition("/")
     wanted = [group, version, kind]
-    types = _table()
+    types = _load_type_table()
     return next((Schema(types, f"#{at}") for at, each in enumerate(types) if wanted in each.get("k", ())), None)
 
 
 @cache
-def _table() -> Sequence[Mapping[str, Any]]:
+def _load_type_table() -> Sequence[Mapping[str, Any]]:
     packed = _TABLE.read_bytes()
     types: Sequence[Mapping[str, Any]] = json.loads(zlib.decompress(packed))["types"]
     return types

@@ -12,7 +12,13 @@ from typing import Final
 
 from knarr.client.errors import Conflict
 from knarr.codec import JsonError, json_loads
-from knarr.kubectl.apply.create_patch import conflicts, merge, merge_apply, strategic, strategic_apply
+from knarr.kubectl.apply.create_patch import (
+    conflicting_fields,
+    three_way_merge_patch,
+    three_way_strategic_patch,
+    two_way_merge_patch,
+    two_way_strategic_patch,
+)
 from knarr.kubectl.apply.patch_schema import Schema, UnknownField, schema
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.resource.mutation import last_applied, without_last_applied
@@ -22,7 +28,7 @@ _RETRIES: Final = 5
 
 
 @dataclass
-class Update:
+class Patcher:
     """The change of one object."""
 
     session: Session
@@ -59,7 +65,7 @@ def _check_conflicts(place: Place, patch: Object, live: Object) -> None:
     """Raises CommandError if the patch changes a field that somebody has changed since the last apply."""
     _, theirs = two_way_patch(place, json_loads(last_applied(live) or "{}"), without_last_applied(live))
     resource = place.served.resource
-    if fields := ", ".join(conflicts(schema(resource.api_version, resource.kind), patch, theirs)):
+    if fields := ", ".join(conflicting_fields(schema(resource.api_version, resource.kind), patch, theirs)):
         raise CommandError(f"--overwrite is false, and the patch conflicts with changes since the last apply: {fields}")
 
 
@@ -69,19 +75,23 @@ def three_way_patch(place: Place, wanted: Object, live: Object) -> tuple[str, Ob
         applied: Object = json_loads(last_applied(live) or "{}")
     except JsonError:
         raise CommandError("invalid JSON document") from None
-    return _patch(
+    return _strategic_or_merge_patch(
         place,
-        lambda known: strategic_apply(known, applied, wanted, live),
-        lambda: merge_apply(applied, wanted, live),
+        lambda known: three_way_strategic_patch(known, applied, wanted, live),
+        lambda: three_way_merge_patch(applied, wanted, live),
     )
 
 
 def two_way_patch(place: Place, old: Object, new: Object) -> tuple[str, Object]:
     """The patch between two states, and its type. Raises CommandError."""
-    return _patch(place, lambda known: strategic(known, old, new), lambda: merge(old, new))
+    return _strategic_or_merge_patch(
+        place, lambda known: two_way_strategic_patch(known, old, new), lambda: two_way_merge_patch(old, new)
+    )
 
 
-def _patch(place: Place, by_schema: Callable[[Schema], Object], plain: Callable[[], Object]) -> tuple[str, Object]:
+def _strategic_or_merge_patch(
+    place: Place, by_schema: Callable[[Schema], Object], plain: Callable[[], Object]
+) -> tuple[str, Object]:
     """A strategic patch if possible. Custom kinds have none, and a newer server may have fields whose lists we cannot
     merge."""
     resource = place.served.resource

@@ -27,17 +27,17 @@ def decision_command(verb: str, condition: str) -> Command:
     return Command(
         usage="NAME... | -f FILE",
         help=f"{verb.capitalize()} certificate signing requests.",
-        run=lambda session, line: _decide(session, line, verb, condition),
+        run=lambda session, line: _approve_or_deny(session, line, verb, condition),
         flags=(*PRINT, *FILES, Flag("force", f"Do it again, even if a request is {condition.lower()}.", default=False)),
     )
 
 
-def _decide(session: Session, line: Line, verb: str, condition: str) -> None:
+def _approve_or_deny(session: Session, line: Line, verb: str, condition: str) -> None:
     if not line.words and not line.flags.filename:
         raise CommandError("one or more CSRs must be specified as <name> or -f <filename>")
     show = printer(session, condition.lower())
     errors: list[Exception] = []
-    for place in _places(session, line):
+    for place in _find_requests(session, line):
         try:
             found = session.get(place.path())
             _add_condition(session, place, verb, condition)
@@ -47,7 +47,7 @@ def _decide(session: Session, line: Line, verb: str, condition: str) -> None:
     raise_all(errors)
 
 
-def _places(session: Session, line: Line) -> Iterator[Place]:
+def _find_requests(session: Session, line: Line) -> Iterator[Place]:
     for item in manifests(session, line.flags):
         if item.place.served.resource.kind != "CertificateSigningRequest":
             found = item.place.served.resource

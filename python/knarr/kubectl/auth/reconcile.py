@@ -48,7 +48,7 @@ def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool
         both = expected.get("aggregationRule") and existing.get("aggregationRule")
         extra = [] if both else uncovered_rules(wanted, current)
     else:
-        missing, extra = _without(wanted, current), _without(current, wanted)
+        missing, extra = _list_difference(wanted, current), _list_difference(current, wanted)
     changed = existing | {"metadata": merged}
     if missing or (extra and remove_extra):
         changed[name] = wanted if remove_extra else current + missing
@@ -62,13 +62,13 @@ def _merge_aggregation(role: Object, expected: Object, *, remove_extra: bool) ->
     current = (role.get("aggregationRule") or {}).get(_SELECTORS) or []
     if not expected.get("aggregationRule"):
         return {key: value for key, value in role.items() if key != "aggregationRule"}
-    missing = _without(given, current)
-    if missing or (remove_extra and _without(current, given)):
+    missing = _list_difference(given, current)
+    if missing or (remove_extra and _list_difference(current, given)):
         return role | {"aggregationRule": {_SELECTORS: given if remove_extra else current + missing}}
     return role
 
 
-def _without(items: Sequence[Object], others: Sequence[Object]) -> list[Object]:
+def _list_difference(items: Sequence[Object], others: Sequence[Object]) -> list[Object]:
     found: list[Object] = []
     for item in items:
         if item not in others and item not in found:
@@ -107,7 +107,7 @@ def _covers(rule: Object, part: Object) -> bool:
         return False
     resources, urls = rule.get("resources") or [], rule.get("nonResourceURLs") or []
     return all(_has_resource(resources, each) for each in part.get("resources", ())) and all(
-        any(_is_below(url, each) for url in urls) for each in part.get("nonResourceURLs", ())
+        any(_url_covers(url, each) for url in urls) for each in part.get("nonResourceURLs", ())
     )
 
 
@@ -116,5 +116,5 @@ def _has_resource(owned: Sequence[str], wanted: str) -> bool:
     return "*" in owned or wanted in owned or (bool(slash) and f"*/{subresource}" in owned)
 
 
-def _is_below(owned: str, url: str) -> bool:
+def _url_covers(owned: str, url: str) -> bool:
     return owned == url or (owned.endswith("*") and url.startswith(owned.rstrip("*")))

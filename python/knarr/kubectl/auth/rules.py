@@ -46,11 +46,11 @@ class Target(NamedTuple):
     known: bool  # the server has it
 
 
-def verbs(flags: Flags) -> list[str]:
+def verbs_from_flags(flags: Flags) -> list[str]:
     return ["*"] if "*" in flags.verb else list(dict.fromkeys(flags.verb))
 
 
-def targets(session: Session, flags: Flags) -> list[Target]:
+def targets_from_flags(session: Session, flags: Flags) -> list[Target]:
     """The resources of --resource, by the names that the server has for them."""
     found: list[Target] = []
     for word in flags.resource:
@@ -65,7 +65,7 @@ def targets(session: Session, flags: Flags) -> list[Target]:
     return found
 
 
-def check(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) -> None:
+def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) -> None:
     """Raises CommandError for verbs and resources that do not go together."""
     for verb in allowed:
         if verb not in _VERBS:
@@ -84,7 +84,7 @@ def check(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) ->
             raise UnprefixedError(f'the server doesn\'t have a resource type "{target.resource}"{where}')
 
 
-def rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:
+def build_policy_rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:
     """One rule for each group."""
     groups: dict[str, list[str]] = {}
     for target in wanted:
@@ -97,7 +97,7 @@ def rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]
     ]
 
 
-def subjects(flags: Flags) -> list[Object]:
+def subjects_from_flags(flags: Flags) -> list[Object]:
     """Build RBAC subjects from --user, --group and --serviceaccount. Raises CommandError."""
     found: list[Object] = [{"kind": "User", "apiGroup": GROUP, "name": name} for name in flags.user]
     found += [{"kind": "Group", "apiGroup": GROUP, "name": name} for name in flags.group]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.kubectl.apply.create_patch import merge
+from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
@@ -13,13 +13,13 @@ from knarr.kubectl.resource.builder import Item, documents, for_each
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
     Changes,
-    check,
     is_single,
     show_list,
-    split,
+    split_arguments,
+    validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import field_manager, query, record_cause
+from knarr.kubectl.resource.mutation import field_manager, record_cause, write_params
 from knarr.kubectl.session import Object, Session
 
 #: This annotation may always be overwritten, because it records the cause of the latest change.
@@ -29,12 +29,12 @@ _CAUSE: Final = "kubernetes.io/change-cause"
 def _annotate(session: Session, line: Line) -> None:
     flags = line.flags
     show = printer(session, "annotated")
-    resources, words = split(line.words, "annotation")
+    resources, words = split_arguments(line.words, "annotation")
     changes = Changes(
         dict((name, value) for name, equals, value in (word.partition("=") for word in words) if equals),
         [word[:-1] for word in words if "=" not in word],
     )
-    check(flags, resources, changes, "annotation", "rsrc")
+    validate_arguments(flags, resources, changes, "annotation", "rsrc")
     both = [name for name in changes.remove if name in changes.set]
     if both:
         said = "can not both modify and remove the following annotation(s) in the same command"
@@ -43,11 +43,11 @@ def _annotate(session: Session, line: Line) -> None:
     single = is_single(line)
     if flags.resource_version and not single:
         raise CommandError("--resource-version may only be used with a single resource")
-    params = query(flags)
+    params = write_params(flags)
 
     def work(item: Item) -> None:
         old = without_version(item.object) if flags.resource_version else item.object
-        show(session.patch(item.place.path(), "merge", merge(old, changed(old)), params))
+        show(session.patch(item.place.path(), "merge", two_way_merge_patch(old, changed(old)), params))
 
     def work_offline(item: Object) -> None:
         new = changed(item)

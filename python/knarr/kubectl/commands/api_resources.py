@@ -16,7 +16,7 @@ _FORMATS: Final = ("", "json", "name", "wide", "yaml")
 _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]
 
 
-def _resources(session: Session, line: Line) -> None:
+def _list_api_resources(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
         raise line.usage_error(f"unexpected arguments: [{' '.join(line.words)}]")
@@ -27,8 +27,8 @@ def _resources(session: Session, line: Line) -> None:
         raise CommandError(
             f'unable to match a printer suitable for the output format "{flags.output}", allowed formats are: {allowed}'
         )
-    found = [each for each in session.served if each.preferred and each.verbs and _is_wanted(each, flags)]
-    found.sort(key=lambda each: (_first_key(each, flags.sort_by), each.resource.plural))
+    found = [each for each in session.served if each.preferred and each.verbs and _matches_filters(each, flags)]
+    found.sort(key=lambda each: (_primary_sort_key(each, flags.sort_by), each.resource.plural))
     if flags.output == "name":
         session.say("".join(f"{each.resource.group_resource}\n" for each in found), end="")
         return
@@ -37,16 +37,16 @@ def _resources(session: Session, line: Line) -> None:
             "kind": "APIResourceList",
             "apiVersion": "v1",
             "groupVersion": "",
-            "resources": list(map(_entry, found)),
+            "resources": list(map(_to_api_resource, found)),
         }
         session.say(encode(listed, flags.output, sort=False), end="")
         return
     wide = flags.output == "wide"
     rows = [] if flags.no_headers else [_HEAD + (["VERBS", "CATEGORIES"] if wide else [])]
-    session.say(Table().lines(rows + [_row(each, wide=wide) for each in found]), end="")
+    session.say(Table().lines(rows + [_table_row(each, wide=wide) for each in found]), end="")
 
 
-def _is_wanted(each: Served, flags: Flags) -> bool:
+def _matches_filters(each: Served, flags: Flags) -> bool:
     resource = each.resource
     return (
         (not flags.is_given("api-group") or flags.api_group == resource.group)
@@ -56,11 +56,11 @@ def _is_wanted(each: Served, flags: Flags) -> bool:
     )
 
 
-def _first_key(each: Served, sort_by: str) -> str:
+def _primary_sort_key(each: Served, sort_by: str) -> str:
     return {"name": each.resource.plural, "kind": each.resource.kind}.get(sort_by, each.resource.group)
 
 
-def _entry(each: Served) -> dict[str, object]:
+def _to_api_resource(each: Served) -> dict[str, object]:
     """Convert a served resource to an APIResource."""
     resource = each.resource
     names = {"name": resource.plural, "singularName": each.singular, "namespaced": resource.namespaced}
@@ -70,7 +70,7 @@ def _entry(each: Served) -> dict[str, object]:
     return {**names, **group, **kind, **{name: list(values) for name, values in lists.items() if values}}
 
 
-def _row(each: Served, *, wide: bool) -> list[str]:
+def _table_row(each: Served, *, wide: bool) -> list[str]:
     resource = each.resource
     scope = str(resource.namespaced).lower()
     cells = [resource.plural, ",".join(each.short_names), resource.api_version, scope, resource.kind]
@@ -80,7 +80,7 @@ def _row(each: Served, *, wide: bool) -> list[str]:
 COMMAND = Command(
     usage="[--api-group GROUP] [--namespaced=BOOL] [-o FORMAT] [flags]",
     help="List the kinds that the server has.",
-    run=_resources,
+    run=_list_api_resources,
     flags=(
         Flag("output", "wide: with verbs and categories; name: names only; json; yaml.", short="o"),
         Flag("api-group", "Only kinds of this group; '' is the group of pods."),

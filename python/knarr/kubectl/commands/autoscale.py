@@ -9,7 +9,7 @@ from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import create, draft, metadata
+from knarr.kubectl.generators.objects import create, metadata, new_object
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
@@ -30,7 +30,7 @@ def _autoscale(session: Session, line: Line) -> None:
         raise CommandError(f"--max=MAXPODS must be larger or equal to --min=MINPODS, {sizes}")
     if flags.cpu_percent > 0 and flags.cpu:
         raise CommandError("--cpu-percent and --cpu are mutually exclusive")
-    metrics = _metrics(flags)
+    metrics = _metric_specs(flags)
 
     def autoscale(item: Item) -> None:
         resource = item.place.served.resource
@@ -43,7 +43,7 @@ def _autoscale(session: Session, line: Line) -> None:
         spec |= {"minReplicas": flags.min} if flags.min > 0 else {}
         spec |= {"maxReplicas": flags.max} | ({"metrics": metrics} if metrics else {})
         status = {"desiredReplicas": 0, "currentMetrics": None}
-        scaler = draft(session, HORIZONTAL_POD_AUTOSCALERS, metadata(flags.name or name), spec=spec, status=status)
+        scaler = new_object(session, HORIZONTAL_POD_AUTOSCALERS, metadata(flags.name or name), spec=spec, status=status)
         create(
             session, HORIZONTAL_POD_AUTOSCALERS, scaler, done="created" if dry_run(flags) == "client" else "autoscaled"
         )
@@ -52,14 +52,16 @@ def _autoscale(session: Session, line: Line) -> None:
         raise CommandError("no objects passed to autoscale")
 
 
-def _metrics(flags: Flags) -> list[Object]:
+def _metric_specs(flags: Flags) -> list[Object]:
     wanted = [("cpu", f"{flags.cpu_percent}%" if flags.cpu_percent > 0 else flags.cpu), ("memory", flags.memory)]
     return [
-        {"type": "Resource", "resource": {"name": name, "target": target(name, text)}} for name, text in wanted if text
+        {"type": "Resource", "resource": {"name": name, "target": parse_metric_target(name, text)}}
+        for name, text in wanted
+        if text
     ]
 
 
-def target(resource: str, text: str) -> Object:
+def parse_metric_target(resource: str, text: str) -> Object:
     """Parse a metric target: a utilization (`70%`) or an average value (`500m`, `1Gi`). Bare numbers are millicores or
     MiB. Raises CommandError."""
     text = text.strip()

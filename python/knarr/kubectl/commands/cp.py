@@ -20,12 +20,12 @@ from knarr.client.remote import Session as Remote
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.remote.streams import check, connect, put
+from knarr.kubectl.remote.streams import check_exit_code, connect, write_unbuffered
 from knarr.kubectl.session import Place, Session
 from knarr.kubectl.workloads.pods import CONTAINER, container_to_use
 
 
-class Spec(NamedTuple):
+class FileSpec(NamedTuple):
     """A file on this machine, or with `pod` in a container."""
 
     path: str
@@ -33,15 +33,15 @@ class Spec(NamedTuple):
     namespace: str = ""
 
 
-def parse(text: str) -> Spec:
+def parse_file_spec(text: str) -> FileSpec:
     """`file`, `pod:file` or `namespace/pod:file`. Raises CommandError."""
     place, colon, path = text.partition(":")
     if not colon:
-        return Spec(_trim_path(text))
+        return FileSpec(_trim_path(text))
     namespace, slash, pod = place.rpartition("/")
     if not place or "/" in namespace:
         raise CommandError("filespec must match the canonical format: [[namespace/]pod:]file/path")
-    return Spec(_trim_path(path), pod, namespace if slash else "")
+    return FileSpec(_trim_path(path), pod, namespace if slash else "")
 
 
 def _trim_path(path: str) -> str:
@@ -51,7 +51,7 @@ def _trim_path(path: str) -> str:
 def _cp(session: Session, line: Line) -> None:
     if len(line.words) != 2:
         raise CommandError("source and destination are required")
-    source, target = (parse(word) for word in line.words)
+    source, target = (parse_file_spec(word) for word in line.words)
     if source.pod and target.pod:
         raise CommandError("one of src or dest must be a local file specification")
     if not source.path or not target.path:
@@ -62,32 +62,32 @@ def _cp(session: Session, line: Line) -> None:
         ended = _download(session, source, target.path) if source.pod else _upload(session, source.path, target)
     except CommandFailed as error:
         raise CommandError(error.message) from None
-    check(session, ended)
+    check_exit_code(session, ended)
 
 
-def _start(
-    session: Session, spec: Spec, notify: Callable[[str], None] | None, command: Sequence[str], stdin: bool
+def _start_remote_command(
+    session: Session, spec: FileSpec, notify: Callable[[str], None] | None, command: Sequence[str], stdin: bool
 ) -> Remote:
     place = Place(session.kind("pods"), spec.namespace or session.namespace, spec.pod)
     container = container_to_use(session.get(place.path()), session.flags.container, notify)
     return connect(session, place, container, command, stdin=stdin)
 
 
-def _upload(session: Session, source: str, target: Spec) -> Remote:
+def _upload(session: Session, source: str, target: FileSpec) -> Remote:
     if not os.path.exists(source):
         raise CommandError(f"{source} doesn't exist in local filesystem")
 
     def show(channel: int, data: bytes) -> None:
-        put(data, sys.stdout if channel == STDOUT else sys.stderr)
+        write_unbuffered(data, sys.stdout if channel == STDOUT else sys.stderr)
 
     path = target.path
-    if is_directory(Container(partial(_start, session, target, None), show), path):
+    if is_directory(Container(partial(_start_remote_command, session, target, None), show), path):
         path = posixpath.join(path, os.path.basename(source) or source)
-    container = Container(partial(_start, session, target, session.warn), show)
+    container = Container(partial(_start_remote_command, session, target, session.warn), show)
     return upload(container, Path(source), path, preserve=not session.flags.no_preserve)
 
 
-def _download(session: Session, source: Spec, target: str) -> Remote:
+def _download(session: Session, source: FileSpec, target: str) -> Remote:
     advice = f'{session.program} exec -n "{source.namespace}" "{source.pod}" -- tar cf - "{source.path}"'
     hint = f' (consider using "{advice} | tar xf -")'
 
@@ -99,7 +99,9 @@ def _download(session: Session, source: Spec, target: str) -> Remote:
         else:
             session.warn(f'warning: file "{path}" is outside target destination, skipping')
 
-    container = Container(partial(_start, session, source, session.say), lambda _, data: put(data))
+    container = Container(
+        partial(_start_remote_command, session, source, session.say), lambda _, data: write_unbuffered(data)
+    )
     return download(container, source.path, Path(target), skip=skip, retries=session.flags.retries, report=session.say)
 
 

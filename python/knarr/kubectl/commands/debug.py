@@ -12,14 +12,14 @@ from knarr.client.workloads import container_named
 from knarr.files.documents import documents
 from knarr.kits.text.image_references import is_reference
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, UsageError, open_failure
+from knarr.kubectl.errors import CommandError, UsageError, format_open_error
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.debug import (
     PROFILES,
     DebugOptions,
     copy_pod,
     ephemeral_container,
-    may_lack_rights,
+    may_lack_capabilities,
     node_pod,
 )
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
@@ -36,7 +36,7 @@ _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
 def _debug(session: Session, line: Line) -> None:
     flags = line.flags
     wanted = _parse_options(flags, line.after_dash)
-    _check(session, line, wanted)
+    _validate_flags(session, line, wanted)
     for item in named_or_in_files(session, line.before_dash):
         kind = item.object["kind"]
         if kind == "Node":
@@ -50,7 +50,7 @@ def _debug(session: Session, line: Line) -> None:
             raise CommandError(f'"{group_version}, Kind={kind}" not supported by debug')
         attach = flags.attach if flags.is_given("attach") else flags.stdin
         if attach and container:
-            _wait(session, pod, container)
+            _wait_for_container(session, pod, container)
             attach_or_log(session, pod, container, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
 
 
@@ -65,11 +65,11 @@ def _parse_options(flags: Flags, command: list[str]) -> DebugOptions:
         image=flags.image,
         command=command,
         arguments_only=flags.arguments_only,
-        environment=_pairs("env", flags.env),
+        environment=_parse_key_values("env", flags.env),
         pull_policy=flags.image_pull_policy,
         stdin=flags.stdin,
         tty=flags.tty,
-        images=_pairs("set-image", flags.set_image),
+        images=_parse_key_values("set-image", flags.set_image),
         keep=frozenset(name for name in _KEEP if getattr(flags, f"keep_{name}")),
         share_processes=flags.share_processes if flags.is_given("share-processes") else None,
         same_node=flags.same_node,
@@ -82,7 +82,9 @@ def _read_custom_profile(file: str) -> Object:
     try:
         fields: object = next(documents(Path(file).read_bytes()), {})
     except OSError as error:
-        raise CommandError(f"must pass a container spec json file for custom profile: {open_failure(error)}") from None
+        raise CommandError(
+            f"must pass a container spec json file for custom profile: {format_open_error(error)}"
+        ) from None
     except ValueError as error:
         raise CommandError(f"{file} does not contain a valid container spec: {error}") from None
     if not isinstance(fields, dict):
@@ -92,14 +94,14 @@ def _read_custom_profile(file: str) -> Object:
     return fields
 
 
-def _pairs(flag: str, given: Iterable[str]) -> dict[str, str]:
+def _parse_key_values(flag: str, given: Iterable[str]) -> dict[str, str]:
     for text in given:
         if "=" not in text:
             raise UsageError(f'invalid argument "{text}" for "--{flag}" flag: {text} must be formatted as key=value')
     return {name: value for name, _, value in (text.partition("=") for text in given)}
 
 
-def _check(session: Session, line: Line, wanted: DebugOptions) -> None:
+def _validate_flags(session: Session, line: Line, wanted: DebugOptions) -> None:
     """Validate the flags in the same order as kubectl."""
     flags = line.flags
     if flags.attach and not flags.image and not flags.container:
@@ -145,7 +147,7 @@ def _check(session: Session, line: Line, wanted: DebugOptions) -> None:
 
 
 def _debug_in_pod(session: Session, wanted: DebugOptions, item: Item) -> tuple[Place, str]:
-    name = session.flags.container or _new_name(session, item.object)
+    name = session.flags.container or _new_container_name(session, item.object)
     container = ephemeral_container(wanted, name, session.flags.target)
     _warn_if_not_root(session, item.object, container)
     # Without $setElementOrder, the server would put the new container first.
@@ -167,7 +169,7 @@ def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Pla
     if not wanted.image and wanted.images and container_named(item.object, name) is None:
         name = ""  # only the images change
     elif not name:
-        name = _new_name(session, item.object)
+        name = _new_container_name(session, item.object)
     pod = copy_pod(wanted, item.object, flags.copy_to, name)
     container = container_named(pod, name)
     if container is not None:
@@ -181,21 +183,21 @@ def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Pla
 
 def _debug_node(session: Session, wanted: DebugOptions, node: str) -> tuple[Place, str]:
     name = session.flags.container or "debugger"
-    place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{_suffix()}")
+    place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{_random_suffix()}")
     _notify(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
     session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(wanted, node, place.name, name))
     return place, name
 
 
-def _new_name(session: Session, pod: Object) -> str:
-    name = f"debugger-{_suffix()}"
+def _new_container_name(session: Session, pod: Object) -> str:
+    name = f"debugger-{_random_suffix()}"
     while container_named(pod, name) is not None:
-        name = f"debugger-{_suffix()}"
+        name = f"debugger-{_random_suffix()}"
     _notify(session, f"Defaulting debug container name to {name}.")
     return name
 
 
-def _suffix() -> str:
+def _random_suffix() -> str:
     return "".join(random.choices(_LETTERS, k=5))
 
 
@@ -205,7 +207,7 @@ def _notify(session: Session, text: str) -> None:
 
 
 def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
-    if may_lack_rights(pod, container):
+    if may_lack_capabilities(pod, container):
         session.warn(
             "Warning: Non-root user is configured for the entire target Pod, and some capabilities granted by debug "
             'profile may not work. Please consider using "--custom" with a custom profile that specifies '
@@ -213,7 +215,7 @@ def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
         )
 
 
-def _wait(session: Session, place: Place, container: str) -> None:
+def _wait_for_container(session: Session, place: Place, container: str) -> None:
     """Wait until the container runs or has ended, and say why it does not start. Raises ApiError."""
     said = set[str]()
     for pod in states(session, place):

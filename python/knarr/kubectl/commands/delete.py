@@ -22,7 +22,7 @@ def _delete(session: Session, line: Line) -> None:
         if flags.interactive:
             raise CommandError("--interactive can not be used with --raw")
         return raw.send(session, "DELETE")
-    grace = _grace(flags)
+    grace = _grace_period(flags)
     if flags.output not in ("", "name"):
         raise CommandError(f"unexpected -o output mode: {flags.output}. We only support '-o name'")
     if flags.all and (flags.selector or flags.field_selector):
@@ -52,7 +52,7 @@ def _delete(session: Session, line: Line) -> None:
         wait(session, tried, flags.timeout)
 
 
-def _grace(flags: Flags) -> int:
+def _grace_period(flags: Flags) -> int:
     """The grace period. 0 needs --force, so that nobody loses data by accident."""
     grace: int = flags.grace_period
     if flags.now:

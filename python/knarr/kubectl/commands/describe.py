@@ -10,8 +10,8 @@ from typing import Final
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.describing import describe, readable
-from knarr.kubectl.describe.pods import events_of_missing
-from knarr.kubectl.errors import CommandError, raise_all, text
+from knarr.kubectl.describe.pods import describe_deleted_pod
+from knarr.kubectl.errors import CommandError, format_for_user, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find
 from knarr.kubectl.session import Place, Session
@@ -31,7 +31,7 @@ def _describe(session: Session, line: Line) -> None:
             try:
                 said = say()
             except (ApiError, CommandError) as error:
-                errors.setdefault(text(error), error)
+                errors.setdefault(format_for_user(error), error)
             else:
                 session.say(f"\n\n{said}" if printed else said, end="")
                 printed = True
@@ -71,7 +71,7 @@ def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
 def _describe_missing(session: Session, target: Place | Item, error: ApiError) -> str:
     """Describe a deleted pod by its remaining Events. Re-raises the error if there are none."""
     if isinstance(error, NotFound) and isinstance(target, Item) and session.flags.show_events:
-        said = events_of_missing(session, target.object, error)
+        said = describe_deleted_pod(session, target.object, error)
         if said:
             return said
     raise error

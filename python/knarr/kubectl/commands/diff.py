@@ -19,11 +19,11 @@ from typing import Any, Final
 from knarr.client.errors import ApiError, Conflict, NotFound
 from knarr.client.kubeconfig import ConfigError
 from knarr.codec import yaml_dump
-from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager
-from knarr.kubectl.apply.patcher import Update
+from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, field_manager_name
+from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, Exit, text
+from knarr.kubectl.errors import CommandError, Exit, format_for_user
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import hide_managed_fields
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
@@ -38,17 +38,17 @@ _MASK: Final = "***"
 def _diff(session: Session, line: Line) -> None:
     try:
         with TemporaryDirectory(prefix="LIVE-") as live, TemporaryDirectory(prefix="MERGED-") as merged:
-            _write(session, line, Path(live), Path(merged))
+            _write_diff_inputs(session, line, Path(live), Path(merged))
             sys.stdout.flush()
-            code = _compare(live, merged)
+            code = _run_diff_program(live, merged)
     except (ApiError, CommandError, ConfigError, OSError) as error:
-        session.warn(text(error))
+        session.warn(format_for_user(error))
         raise Exit(_ERROR) from None
     if code:
         raise Exit(code)
 
 
-def _write(session: Session, line: Line, live: Path, merged: Path) -> None:
+def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -> None:
     """Write both states of each object."""
     flags = line.flags
     if line.words:
@@ -58,10 +58,10 @@ def _write(session: Session, line: Line, live: Path, merged: Path) -> None:
     if flags.force_conflicts and not flags.server_side:
         raise CommandError("--force-conflicts only works with --server-side")
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
-    params = {"dryRun": "All", "fieldManager": manager(flags)}
+    params = {"dryRun": "All", "fieldManager": field_manager_name(flags)}
     namespaces, uids = set(), set()
     for item in manifests(session, flags):
-        old, new = _states(session, item, params)
+        old, new = _live_and_merged(session, item, params)
         if old:
             uids.add(old["metadata"]["uid"])
             if old["metadata"].get("deletionTimestamp"):
@@ -71,14 +71,14 @@ def _write(session: Session, line: Line, live: Path, merged: Path) -> None:
         before, after = (hide_managed_fields(each, flags) if each else {} for each in (old, new))
         if new.get("kind") == "Secret" and new.get("apiVersion") == "v1":
             before, after = mask_secret(before, after)
-        _save(live, item.place, before)
-        _save(merged, item.place, after)
+        _save_object(live, item.place, before)
+        _save_object(merged, item.place, after)
     if flags.prune:
         for item in find_stale(session, kinds, sorted(namespaces), uids):
-            _save(live, item.place, item.object)
+            _save_object(live, item.place, item.object)
 
 
-def _states(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, Object]:
+def _live_and_merged(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, Object]:
     """The live object ({} if there is none), and what would become of it."""
     flags, place = session.flags, item.place
     if not place.name:
@@ -96,7 +96,7 @@ def _states(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Ob
             if not live:
                 path = place.served.resource.path(place.namespace)
                 return live, session.ask("POST", path, params, item.object)
-            update = Update(session, place, without_last_applied(item.object), params)
+            update = Patcher(session, place, without_last_applied(item.object), params)
             return live, update.send(live, locked=not last)
         except Conflict:
             if last:
@@ -116,7 +116,7 @@ def mask_secret(old: Object, new: Object) -> tuple[Object, Object]:
     return hidden(old, before, " (before)"), hidden(new, after, " (after)")
 
 
-def _save(folder: Path, place: Place, item: Object) -> None:
+def _save_object(folder: Path, place: Place, item: Object) -> None:
     resource = place.served.resource
     parts = (
         *([resource.group] if resource.group else []),
@@ -128,7 +128,7 @@ def _save(folder: Path, place: Place, item: Object) -> None:
     (folder / ".".join(parts)).write_text(yaml_dump(item) if item else "")
 
 
-def _compare(live: str, merged: str) -> int:
+def _run_diff_program(live: str, merged: str) -> int:
     """Run diff. Returns its exit code. Raises CommandError if it fails."""
     program, *options = (os.environ.get("KUBECTL_EXTERNAL_DIFF") or "").split(" ")
     words = [program, live, merged, *(word for word in options if re.fullmatch(r"[a-zA-Z0-9=-]+", word))]

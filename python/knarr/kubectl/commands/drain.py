@@ -49,11 +49,11 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
         session.warn(f"Warning: {'; '.join(warnings)}")
     if dry_run(flags) == "client":
         for pod in pods:
-            session.say(f"evicting pod {_name(pod)} (dry run)")
+            session.say(f"evicting pod {_namespaced_name(pod)} (dry run)")
         return []
 
     async def removed() -> list[Exception]:
-        errors = remove(session.http, pods, _options(flags), session.say, session.warn)
+        errors = remove(session.http, pods, _drain_options(flags), session.say, session.warn)
         return [CommandError(each) async for each in errors]
 
     failures = session.finish(removed())
@@ -69,7 +69,7 @@ def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object
     """The pods to remove, the warnings, and the errors. Raises ApiError."""
     query = {"fieldSelector": f"spec.nodeName={node}", "labelSelector": flags.pod_selector}
     lists = pages(session, Place(session.kind("pods")), flags, **query)
-    options = _options(flags)
+    options = _drain_options(flags)
     chosen = []
     warnings: dict[str, list[str]] = {}
     errors: dict[str, list[str]] = {}
@@ -78,11 +78,11 @@ def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object
         chosen += [pod] if found.remove else []
         for said, messages in ((found.warning, warnings), (found.error, errors)):
             if said:
-                messages.setdefault(said, []).append(_name(pod))
+                messages.setdefault(said, []).append(_namespaced_name(pod))
     return chosen, _format_messages(warnings), _format_messages(errors)
 
 
-def _options(flags: Flags) -> Options:
+def _drain_options(flags: Flags) -> Options:
     return Options(
         force=flags.force,
         ignore_daemonsets=flags.ignore_daemonsets,
@@ -99,7 +99,7 @@ def _format_messages(messages: dict[str, list[str]]) -> list[str]:
     return [f"{said}: {', '.join(pods)}" for said, pods in messages.items()]
 
 
-def _name(pod: Object) -> str:
+def _namespaced_name(pod: Object) -> str:
     return f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
 
 

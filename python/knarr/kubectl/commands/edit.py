@@ -17,22 +17,22 @@ from knarr.kubectl.resource.mutation import (
     VALIDATE,
     compact_json,
     field_manager,
-    query,
     record_cause,
-    with_configuration,
+    with_last_applied,
+    write_params,
 )
 from knarr.kubectl.session import Object, Session
 
 
 def _edit(session: Session, line: Line) -> None:
     flags = line.flags
-    params = query(flags)
+    params = write_params(flags)
     items: list[Item] = []
 
     def submit(item: Item, new: Object) -> None:
         old = without_managed_fields(item.object)
         if flags.save_config:
-            new = with_configuration(new)
+            new = with_last_applied(new)
         if json_equal(old, new):
             return printer(session, "skipped")(new)
         how, patch = two_way_patch(item.place, old, record_cause(session, new))

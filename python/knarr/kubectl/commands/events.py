@@ -23,24 +23,24 @@ def _events(session: Session, line: Line) -> None:
     flags = line.flags
     if any(name.lower() not in ("normal", "warning") for name in flags.types):
         raise CommandError("valid --types are Normal or Warning")
-    about = _selector(session, flags.for_) if flags.for_ else ""
-    show = format_printer(session, flags.output, sort=False) if flags.output else _table(session)
+    about = _involved_object_selector(session, flags.for_) if flags.for_ else ""
+    show = format_printer(session, flags.output, sort=False) if flags.output else _table_printer(session)
     place = Place(session.kind("events.v1"), "" if flags.all_namespaces else session.namespace)
     if flags.watch:
         return _watch(session, place, about, show)
     found: list[Object] = []
     for page in pages(session, place, flags, fieldSelector=about):
-        found += [with_type_meta(each, page) for each in page["items"] or [] if _is_wanted(session, each)]
+        found += [with_type_meta(each, page) for each in page["items"] or [] if _matches_types(session, each)]
     if not found:
         session.warn(
             "No events found." if flags.all_namespaces else f"No events found in {session.namespace} namespace."
         )
         return
-    found = pdqsorted(found, lambda left, right: _time(left) < _time(right))
+    found = pdqsorted(found, lambda left, right: _event_time(left) < _event_time(right))
     show({"apiVersion": "v1", "kind": "EventList", "metadata": {}, "items": found})
 
 
-def _selector(session: Session, text: str) -> str:
+def _involved_object_selector(session: Session, text: str) -> str:
     kind, slash, name = text.partition("/")
     if not slash:
         raise CommandError("--for must be in resource/name form")
@@ -54,36 +54,36 @@ def _selector(session: Session, text: str) -> str:
 def _watch(session: Session, place: Place, about: str, show: Printer) -> None:
     """Print existing events, then new ones. A watch without a resourceVersion delivers both."""
     for kind, event in session.changes(place.path(), {"fieldSelector": about}):
-        if kind != "DELETED" and _is_wanted(session, event):
+        if kind != "DELETED" and _matches_types(session, event):
             show(event)
             sys.stdout.flush()
 
 
-def _is_wanted(session: Session, event: Object) -> bool:
+def _matches_types(session: Session, event: Object) -> bool:
     types = [name.lower() for name in session.flags.types]
     return not types or event.get("type", "").lower() in types
 
 
-def _time(event: Object) -> datetime:
+def _event_time(event: Object) -> datetime:
     text = (event.get("series") or {}).get("lastObservedTime") or event.get("lastTimestamp") or event.get("eventTime")
     return parse_time(text or "0001-01-01T00:00:00Z")
 
 
-def _table(session: Session) -> Printer:
+def _table_printer(session: Session) -> Printer:
     flags = session.flags
     table = Table()
     head = ["LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"]
     heads = [] if flags.no_headers else [(["NAMESPACE"] if flags.all_namespaces else []) + head]
 
     def show(item: Object) -> None:
-        rows = [_row(event, with_namespace=flags.all_namespaces) for event in items_of(item)]
+        rows = [_event_row(event, with_namespace=flags.all_namespaces) for event in items_of(item)]
         session.say(table.lines(heads + rows), end="")
         heads.clear()
 
     return show
 
 
-def _row(event: Object, *, with_namespace: bool) -> list[str]:
+def _event_row(event: Object, *, with_namespace: bool) -> list[str]:
     about = event["involvedObject"]
     subject = f"{about.get('kind', '')}/{about.get('name', '')}"
     cells = [event.get("type", ""), event.get("reason", ""), subject, (event.get("message") or "").strip()]

@@ -8,7 +8,7 @@ from knarr.client.discovery import Served
 from knarr.client.errors import NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
-from knarr.kubectl.explain.openapi_v3 import Explainer, find
+from knarr.kubectl.explain.openapi_v3 import Explainer, find_kind_schema
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
 
@@ -39,7 +39,7 @@ def _explain(session: Session, line: Line) -> None:
         document = session.get(f"/openapi/v3/apis/{group}/{version}" if group else f"/openapi/v3/api/{version}")
     except NotFound:
         raise CommandError(f'couldn\'t find resource for "{wanted}"') from None
-    schema = find(document, group, version, kind)
+    schema = find_kind_schema(document, group, version, kind)
     if schema is None:
         raise CommandError(f"GVR ({wanted}) not found in OpenAPI schema")
     session.say((f"GROUP:      {group}\n" if group else "") + f"KIND:       {kind}\nVERSION:    {version}\n")

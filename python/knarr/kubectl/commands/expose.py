@@ -9,7 +9,15 @@ from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import OVERRIDES, apply_overrides, create, draft, metadata, number_or_name, pairs
+from knarr.kubectl.generators.objects import (
+    OVERRIDES,
+    apply_overrides,
+    create,
+    metadata,
+    new_object,
+    parse_int_or_string,
+    parse_labels,
+)
 from knarr.kubectl.printers.output import DRY_RUN, PRINT
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
@@ -32,20 +40,20 @@ def _expose(session: Session, line: Line) -> None:
         resource = item.place.served.resource
         if (resource.group, resource.kind) not in _KINDS:
             raise CommandError(f"cannot expose a {'.'.join(filter(None, (resource.kind, resource.group)))}")
-        service = apply_overrides(_service(session, flags, item.object), flags)
+        service = apply_overrides(_build_service(session, flags, item.object), flags)
         create(session, SERVICES, service, done="exposed")
 
     # --selector sets the new Service's selector, so it must not filter the objects.
     for_each(session, replace(line, flags=flags.without("selector")), expose)
 
 
-def _service(session: Session, flags: Flags, item: Object) -> Object:
-    selector = pairs(flags.selector) if flags.selector else pod_selector(item)
-    ports = [flags.port] if flags.port else list(protocols(item))
+def _build_service(session: Session, flags: Flags, item: Object) -> Object:
+    selector = parse_labels(flags.selector) if flags.selector else pod_selector(item)
+    ports = [flags.port] if flags.port else list(protocols_by_port(item))
     if not ports and flags.cluster_ip != "None":
         raise CommandError("couldn't find port via --port flag or introspection")
     spec: Object = {}
-    if made := _ports(flags, ",".join(ports).split(",") if ports else [], protocols(item)):
+    if made := _service_ports(flags, ",".join(ports).split(",") if ports else [], protocols_by_port(item)):
         spec["ports"] = made
     spec["selector"] = selector
     for field, value in (
@@ -60,9 +68,9 @@ def _service(session: Session, flags: Flags, item: Object) -> Object:
     if flags.session_affinity not in ("", "None", "ClientIP"):
         raise CommandError(f"unknown session affinity: {flags.session_affinity}")
     meta = item["metadata"]
-    labels = pairs(flags.labels) if flags.labels else meta.get("labels")
+    labels = parse_labels(flags.labels) if flags.labels else meta.get("labels")
     made_meta = metadata(flags.name or meta["name"][:_NAME_LENGTH], labels=labels)
-    return draft(session, SERVICES, made_meta, spec=spec, status={"loadBalancer": {}})
+    return new_object(session, SERVICES, made_meta, spec=spec, status={"loadBalancer": {}})
 
 
 def pod_selector(item: Object) -> dict[str, str]:
@@ -79,19 +87,19 @@ def pod_selector(item: Object) -> dict[str, str]:
             labels = (spec.get("selector") or {}).get("matchLabels") or {}
             missing = f"invalid {kind.lower()}: no selectors, therefore cannot be exposed"
             if labels and (expressions := spec["selector"].get("matchExpressions")):
-                shown = " ".join(_expression(each) for each in expressions)
+                shown = " ".join(_format_expression(each) for each in expressions)
                 missing, labels = f'couldn\'t convert expressions - "[{shown}]" to map-based selector format', {}
     if not labels:
         raise CommandError(why + missing)
     return labels
 
 
-def _expression(item: Object) -> str:
+def _format_expression(item: Object) -> str:
     values = " ".join(item.get("values") or ())
     return f"{{Key:{item['key']} Operator:{item['operator']} Values:[{values}]}}"
 
 
-def protocols(item: Object) -> dict[str, list[str]]:
+def protocols_by_port(item: Object) -> dict[str, list[str]]:
     """The ports of an object's pods, each with its protocols."""
     spec = item["spec"]
     if item["kind"] == "Service":
@@ -105,14 +113,14 @@ def protocols(item: Object) -> dict[str, list[str]]:
     return found
 
 
-def _ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) -> list[Object]:
+def _service_ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) -> list[Object]:
     """Build the Service's ports. They get names if there are several."""
     made: list[Object] = []
     for at, text in enumerate(ports, 1):
-        port = number_or_name(text)
+        port = parse_int_or_string(text)
         if isinstance(port, str):
             raise CommandError(f'strconv.Atoi: parsing "{text}": invalid syntax')
-        target: Any = number_or_name(flags.target_port) if flags.target_port else port
+        target: Any = parse_int_or_string(flags.target_port) if flags.target_port else port
         found = [flags.protocol] if flags.protocol else known.get(text, ["TCP"])
         for protocol in found:
             name = f"port-{at}" if len(ports) > 1 else ""

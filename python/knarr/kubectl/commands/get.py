@@ -14,7 +14,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, Printer, format_printer
-from knarr.kubectl.printers.table import Rows, as_table
+from knarr.kubectl.printers.table import TablePrinter, as_table
 from knarr.kubectl.resource.builder import (
     ALL_NAMESPACES,
     FIELD_SELECTOR,
@@ -40,7 +40,7 @@ Responses = list[tuple[Place, Object]]
 def _get(session: Session, line: Line) -> None:
     flags = line.flags
     if flags.raw:
-        return _raw(session, line)
+        return _get_raw(session, line)
     if not line.words and not flags.filename:
         program = session.program
         listing = f'Use "{program} api-resources" for a complete list of supported resources.'
@@ -77,13 +77,13 @@ def _printer(session: Session) -> Printer | None:
     if flags.output in ("", "wide") and not flags.template:
         return None
     if flags.output.startswith("custom-columns"):
-        from knarr.kubectl.printers.custom_columns import columns
+        from knarr.kubectl.printers.custom_columns import custom_columns_printer
 
-        return columns(session, flags.output)
+        return custom_columns_printer(session, flags.output)
     return format_printer(session, flags.output or "go-template", _FORMATS)
 
 
-def _raw(session: Session, line: Line) -> None:
+def _get_raw(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
         raise CommandError("arguments may not be passed when --raw is specified")
@@ -112,7 +112,7 @@ def _print_tables(session: Session, targets: Sequence[Place]) -> None:
             sort_rows(table, flags.sort_by)
     printed = False
     for served, tables in groupby(found, key=lambda pair: pair[0].served):
-        rows = Rows(session, Place(served), with_kind=several or flags.show_kind)
+        rows = TablePrinter(session, Place(served), with_kind=several or flags.show_kind)
         if text := rows.aligned(table for _, table in tables):
             session.say(("\n" if printed and not flags.no_headers else "") + text, end="")
             printed = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from knarr.kubectl.apply.create_patch import merge
+from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
@@ -14,13 +14,13 @@ from knarr.kubectl.resource.builder import Item, documents, for_each
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
     Changes,
-    check,
     is_single,
     show_list,
-    split,
+    split_arguments,
+    validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import compact_json, field_manager, query, record_cause
+from knarr.kubectl.resource.mutation import compact_json, field_manager, record_cause, write_params
 from knarr.kubectl.session import Object, Session
 
 _VALUE: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
@@ -29,15 +29,15 @@ _LENGTH: Final = 63
 
 def _label(session: Session, line: Line) -> None:
     flags = line.flags
-    resources, words = split(line.words, "label")
-    changes = _changes(words)
-    check(flags, resources, changes, "label", "pod")
+    resources, words = split_arguments(line.words, "label")
+    changes = _parse_changes(words)
+    validate_arguments(flags, resources, changes, "label", "pod")
     line = Line(flags, resources)
     single = is_single(line)
     if flags.resource_version and not single:
         raise CommandError("--resource-version may only be used with a single resource")
     offline = flags.local or flags.list or dry_run(flags) == "client"
-    params = query(flags)
+    params = write_params(flags)
 
     def work(item: Item) -> None:
         old, new = changed(item.object)
@@ -45,7 +45,7 @@ def _label(session: Session, line: Line) -> None:
         for name in changes.remove:
             if name not in labels:
                 session.say(f'label "{name}" not found.')
-        session.patch(item.place.path(), "merge", merge(old, new), params)
+        session.patch(item.place.path(), "merge", two_way_merge_patch(old, new), params)
         printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
     def work_offline(item: Object) -> None:
@@ -69,7 +69,7 @@ def _label(session: Session, line: Line) -> None:
         for_each(session, line, (lambda item: work_offline(item.object)) if offline else work)
 
 
-def _changes(words: list[str]) -> Changes:
+def _parse_changes(words: list[str]) -> Changes:
     """Parse `key=value` and `key-` arguments. Raises CommandError."""
     changes = Changes({}, [])
     for word in words:

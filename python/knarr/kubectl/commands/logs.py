@@ -9,13 +9,13 @@ from typing import Final, NamedTuple
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.wire import each
-from knarr.client.workloads import DEFAULT_CONTAINER, by_logging, container_named, first_container
+from knarr.client.workloads import DEFAULT_CONTAINER, container_named, first_container, logs_sort_key
 from knarr.kits.text.timestamps import format_time, parse_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
-from knarr.kubectl.remote.streams import put
+from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
 from knarr.kubectl.workloads.pods import CONTAINER, lookup, pods_of, running_timeout
@@ -26,7 +26,7 @@ _ORDER: Final = ("initContainers", "containers", "ephemeralContainers")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
 
-class Log(NamedTuple):
+class LogRequest(NamedTuple):
     """The log of one container."""
 
     path: str
@@ -45,11 +45,11 @@ def _logs(session: Session, line: Line) -> None:
         raise line.usage_error("only a selector (-l) or a POD name is allowed")
     if flags.pod_running_timeout <= 0:
         raise CommandError("--pod-running-timeout must be higher than zero")
-    params = _params(flags)
+    params = _query_params(flags)
     item = None if flags.selector else _lookup(session, words[0])
     container = words[1] if len(words) == 2 else flags.container
-    _check(flags, words, container)
-    found = _select_pods(session, flags.selector) if item is None else _pods(session, item, flags)
+    _validate_flags(flags, words, container)
+    found = _select_pods(session, flags.selector) if item is None else _resolve_pods(session, item, flags)
     logs = [log for pod in found for log in _pod_logs(session, pod, container, params)]
     together = flags.follow and len(logs) > 1
     if together and len(logs) > flags.max_log_requests:
@@ -67,7 +67,7 @@ def _logs(session: Session, line: Line) -> None:
         raise Exit(1) from None  # kubectl exits with 1 on Ctrl-C, but only in `logs`
 
 
-def _check(flags: Flags, words: list[str], container: str) -> None:
+def _validate_flags(flags: Flags, words: list[str], container: str) -> None:
     if flags.since_time and flags.since:
         raise CommandError("at most one of `sinceTime` or `sinceSeconds` may be specified")
     if flags.all_containers and container:
@@ -82,7 +82,7 @@ def _check(flags: Flags, words: list[str], container: str) -> None:
         raise CommandError("--tail must be greater than or equal to -1")
 
 
-def _params(flags: Flags) -> dict[str, str]:
+def _query_params(flags: Flags) -> dict[str, str]:
     """The query that all containers have in common."""
     tail = _SELECTOR_TAIL if flags.selector and not flags.is_given("tail") else flags.tail
     values = {
@@ -126,10 +126,10 @@ def _select_pods(session: Session, selector: str) -> list[Object]:
     return found
 
 
-def _pods(session: Session, item: Item, flags: Flags) -> list[Object]:
+def _resolve_pods(session: Session, item: Item, flags: Flags) -> list[Object]:
     if item.object["kind"] == "Pod":
         return [item.object]
-    found = pods_of(session, item, "get the logs from", flags.pod_running_timeout, by_logging)
+    found = pods_of(session, item, "get the logs from", flags.pod_running_timeout, logs_sort_key)
     if flags.all_pods:
         return found
     if len(found) > 1:
@@ -137,7 +137,7 @@ def _pods(session: Session, item: Item, flags: Flags) -> list[Object]:
     return found[:1]
 
 
-def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[Log]:
+def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[LogRequest]:
     flags, name = session.flags, pod["metadata"]["name"]
     if flags.all_containers:
         names = [found["name"] for kind in _ORDER for found in pod["spec"].get(kind) or []]
@@ -148,7 +148,7 @@ def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, s
             raise CommandError(f"container {chosen} is not valid for pod {name}")
         prefix = f"[pod/{name}/{chosen}] " if flags.prefix or flags.all_pods else ""
         place = Place(session.kind("pods"), pod["metadata"]["namespace"], name)
-        yield Log(place.path("log"), {"container": chosen, **params}, prefix.encode())
+        yield LogRequest(place.path("log"), {"container": chosen, **params}, prefix.encode())
 
 
 def _default_container(session: Session, pod: Object) -> str:
@@ -166,7 +166,7 @@ def _default_container(session: Session, pod: Object) -> str:
 class _Printer:
     """Prints a log by whole lines, so that several logs can be mixed."""
 
-    def __init__(self, log: Log, *, ignore_errors: bool) -> None:
+    def __init__(self, log: LogRequest, *, ignore_errors: bool) -> None:
         self._prefix = log.prefix
         self._ignore_errors = ignore_errors
         self._rest = b""
@@ -177,28 +177,28 @@ class _Printer:
     def add(self, chunk: bytes) -> None:
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         if lines:
-            put(b"".join(self._prefix + line + b"\n" for line in lines))
+            write_unbuffered(b"".join(self._prefix + line + b"\n" for line in lines))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> bool:
         if self._rest:
-            put(self._prefix + self._rest)
+            write_unbuffered(self._prefix + self._rest)
         if self._ignore_errors and isinstance(error, ApiError):
-            put(f"error: {error}\n".encode())
+            write_unbuffered(f"error: {error}\n".encode())
             return True
         return False
 
 
-def _print_sequentially(session: Session, logs: list[Log], ignore_errors: bool) -> None:
+def _print_sequentially(session: Session, logs: list[LogRequest], ignore_errors: bool) -> None:
     for log in logs:
         with _Printer(log, ignore_errors=ignore_errors) as printer:
             for chunk in each(session.http.stream(log.path, params=log.params, accept="*/*")):
                 printer.add(chunk)
 
 
-async def _print_concurrently(session: Session, logs: list[Log], ignore_errors: bool) -> None:
+async def _print_concurrently(session: Session, logs: list[LogRequest], ignore_errors: bool) -> None:
     import asyncio
 
-    async def follow(http: HttpClient, log: Log) -> None:
+    async def follow(http: HttpClient, log: LogRequest) -> None:
         with _Printer(log, ignore_errors=ignore_errors) as printer:
             async for chunk in http.stream(log.path, params=log.params, accept="*/*"):
                 printer.add(chunk)

@@ -11,12 +11,12 @@ from knarr.files.documents import documents as documents_in
 from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, open_failure, raise_all
+from knarr.kubectl.errors import CommandError, format_open_error, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
 from knarr.kubectl.resource.local_patch import patch_locally
-from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, query
+from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, write_params
 from knarr.kubectl.session import Object, Session
 
 _TYPES = ("json", "merge", "strategic")
@@ -26,9 +26,9 @@ _UNSUPPORTED = 415
 def _patch(session: Session, line: Line) -> None:
     flags = line.flags
     how = flags.type.lower()
-    _check(line, how)
-    body = _body(session, flags)
-    params = query(flags)
+    _validate_flags(line, how)
+    body = _read_patch(session, flags)
+    params = write_params(flags)
 
     def work(item: Item) -> None:
         try:
@@ -67,7 +67,7 @@ def _patch(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _check(line: Line, how: str) -> None:
+def _validate_flags(line: Line, how: str) -> None:
     flags = line.flags
     if flags.patch and flags.patch_file:
         raise CommandError("cannot specify --patch and --patch-file together")
@@ -81,12 +81,12 @@ def _check(line: Line, how: str) -> None:
         raise CommandError(f'--type must be one of [{" ".join(_TYPES)}], not "{flags.type}"')
 
 
-def _body(session: Session, flags: Flags) -> Any:
+def _read_patch(session: Session, flags: Flags) -> Any:
     """The patch, from JSON or YAML. JSON is sent as it is, because the server explains mistakes in it."""
     try:
         text = to_utf8(session.read_file(flags.patch_file) if flags.patch_file else flags.patch)
     except OSError as error:
-        raise CommandError(f"unable to read patch file: {open_failure(error)}") from None
+        raise CommandError(f"unable to read patch file: {format_open_error(error)}") from None
     if text.lstrip().startswith(b"{"):
         return text
     try:

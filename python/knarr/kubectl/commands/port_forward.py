@@ -14,8 +14,8 @@ from knarr.client.forward import Forwarder, check_access, listen
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.remote.ports import Port, addresses, parse_ports
-from knarr.kubectl.remote.streams import put
+from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
+from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.pods import lookup, pod_of, running_timeout
 
@@ -37,7 +37,7 @@ def _port_forward(session: Session, line: Line) -> None:
     phase = pod.object["status"].get("phase")
     if phase != "Running":
         raise CommandError(f"unable to forward port because pod is not running. Current status={phase}")
-    where = addresses(flags.address)
+    where = parse_listen_addresses(flags.address)
     path = pod.place.path("portforward")
     try:
         session.finish(check_access(session.http, path))
@@ -50,7 +50,7 @@ def _port_forward(session: Session, line: Line) -> None:
 
     with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop
         for listener, port in _listen_on_all(session, ports, where):
-            announce = partial(put, f"Handling connection for {port.local}\n".encode())
+            announce = partial(write_unbuffered, f"Handling connection for {port.local}\n".encode())
             Forwarder(session.http, path, port.remote, listener, announce, partial(fail, port))
         session.warn(errors.get())
         raise CommandError("lost connection to pod")
@@ -68,11 +68,11 @@ def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) 
                 family = "tcp6" if ":" in address else "tcp4"
                 why = f"bind: {os.strerror(error.errno or 0).lower()}"
                 errors[address] = (
-                    f"unable to create listener: Error listen {family} {_pair(address, port.local)}: {why}"
+                    f"unable to create listener: Error listen {family} {_join_host_port(address, port.local)}: {why}"
                 )
                 continue
             port = Port(listener.getsockname()[1], port.remote)
-            put(f"Forwarding from {_pair(address, port.local)} -> {port.remote}\n".encode())
+            write_unbuffered(f"Forwarding from {_join_host_port(address, port.local)} -> {port.remote}\n".encode())
             found.append(_Listener(listener, port))
         if any(where[address] for address in errors) or (errors and not found):
             why = f"Listeners failed to create with the following errors: [{' '.join(errors.values())}]"
@@ -85,7 +85,7 @@ def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) 
     return listeners
 
 
-def _pair(address: str, port: int) -> str:
+def _join_host_port(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 

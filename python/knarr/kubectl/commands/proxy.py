@@ -17,7 +17,7 @@ def _proxy(session: Session, line: Line) -> None:
     import asyncio
 
     from knarr.client.tunnel import Tunnel
-    from knarr.kubectl.proxy.server import Filter, Server, patterns, run
+    from knarr.kubectl.proxy.server import Filter, Server, compile_patterns, run
 
     flags = line.flags
     if flags.unix_socket and flags.is_given("port"):
@@ -28,10 +28,10 @@ def _proxy(session: Session, line: Line) -> None:
     if flags.disable_filter:
         session.warn("Warning: without the filter, every page in a browser on this machine can use your cluster")
     accepted = Filter(
-        patterns(flags.accept_paths),
-        patterns(flags.accept_hosts),
-        patterns(flags.reject_paths),
-        patterns(flags.reject_methods),
+        compile_patterns(flags.accept_paths),
+        compile_patterns(flags.accept_hosts),
+        compile_patterns(flags.reject_paths),
+        compile_patterns(flags.reject_methods),
     )
 
     def started(address: str) -> None:
@@ -43,17 +43,17 @@ def _proxy(session: Session, line: Line) -> None:
         server = Server(
             upstream,
             None if flags.disable_filter else accepted,
-            api_prefix=_prefix(flags.api_prefix),
+            api_prefix=_normalize_prefix(flags.api_prefix),
             server_path=upstream.path if flags.append_server_path else "",
             files=files,
-            static_prefix=_prefix(flags.www_prefix),
+            static_prefix=_normalize_prefix(flags.www_prefix),
         )
         await run(server, flags.address, flags.port, started, flags.unix_socket)
 
     asyncio.run(serve())
 
 
-def _prefix(text: str) -> str:
+def _normalize_prefix(text: str) -> str:
     return f"/{text.strip('/')}/".replace("//", "/")
 
 

@@ -16,9 +16,9 @@ from knarr.kubectl.resource.mutation import (
     SUBRESOURCE,
     VALIDATE,
     field_manager,
-    query,
     with_saved_config,
     with_source,
+    write_params,
 )
 from knarr.kubectl.session import Object, Place, Session
 
@@ -29,14 +29,14 @@ def _replace(session: Session, line: Line) -> None:
     flags = line.flags
     if flags.raw:
         return raw.send(session, "PUT")
-    _check(flags)
+    _validate_flags(flags)
     errors: list[Exception] = []
     if flags.force:
         items = list(manifests(session, flags, errors))
         raise_all(errors)
         return _recreate(session, items)
     show = printer(session, "replaced")
-    params, dry = query(flags), dry_run(flags)
+    params, dry = write_params(flags), dry_run(flags)
     for item in manifests(session, flags, errors):
         wanted = with_saved_config(item.object, flags)
         try:
@@ -46,7 +46,7 @@ def _replace(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _check(flags: Flags) -> None:
+def _validate_flags(flags: Flags) -> None:
     if not flags.filename:
         raise CommandError("must specify one of -f and -k")
     if flags.grace_period >= 0 and not flags.force:
@@ -81,7 +81,7 @@ def _recreate(session: Session, items: list[Item]) -> None:
     raise_all([error for error in errors if not isinstance(error, NotFound)])
     wait(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)
     show = printer(session, "replaced")
-    params = query(flags)
+    params = write_params(flags)
     errors.clear()
     for item in items:
         wanted = with_saved_config(item.object, flags)

@@ -10,11 +10,19 @@ from knarr.client.resources import PODS, SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import OVERRIDES, apply_overrides, draft, draft_printer, metadata, pairs, send
+from knarr.kubectl.generators.objects import (
+    OVERRIDES,
+    apply_overrides,
+    metadata,
+    new_object,
+    parse_labels,
+    send,
+    typed_printer,
+)
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
-from knarr.kubectl.resource.delete import CASCADE, DELETE, propagation
+from knarr.kubectl.resource.delete import CASCADE, DELETE, parse_cascade
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout
@@ -40,7 +48,7 @@ _IGNORED: Final = (
 
 def _run(session: Session, line: Line) -> None:
     flags = line.flags
-    policy = propagation(session, flags.cascade)
+    policy = parse_cascade(session, flags.cascade)
     if not line.before_dash:
         raise line.usage_error("NAME is required for run")
     if not flags.image:
@@ -54,11 +62,11 @@ def _run(session: Session, line: Line) -> None:
     if flags.image_pull_policy not in ("", "Always", "IfNotPresent", "Never"):
         raise line.usage_error(f"invalid image pull policy: {flags.image_pull_policy}")
     attached = flags.attach if flags.is_given("attach") else flags.stdin
-    _check_attached(line, attached=attached)
-    show = draft_printer(session, "created")
-    pod = send(session, PODS, apply_overrides(_pod(session, line), flags))
+    _validate_attach_flags(line, attached=attached)
+    show = typed_printer(session, "created")
+    pod = send(session, PODS, apply_overrides(_build_pod(session, line), flags))
     if flags.expose:
-        show(send(session, SERVICES, _service(session, line)))
+        show(send(session, SERVICES, _build_service(session, line)))
         if flags.output == "yaml":
             session.say("---")
     if attached:
@@ -69,7 +77,7 @@ def _run(session: Session, line: Line) -> None:
         show(pod)
 
 
-def _check_attached(line: Line, *, attached: bool) -> None:
+def _validate_attach_flags(line: Line, *, attached: bool) -> None:
     flags = line.flags
     if flags.tty and not flags.stdin:
         raise line.usage_error("-i/--stdin is required for containers with -t/--tty=true")
@@ -80,15 +88,15 @@ def _check_attached(line: Line, *, attached: bool) -> None:
         raise line.usage_error(f"--dry-run=[server|client] can't be used with {options}")
 
 
-def _pod(session: Session, line: Line) -> Object:
+def _build_pod(session: Session, line: Line) -> Object:
     name, flags = line.words[0], line.flags
     container: Object = {"name": name, "image": flags.image}
     if words := line.words[1:]:
         container["command" if flags.command else "args"] = words
     if flags.port:
-        container["ports"] = [{"containerPort": _port(flags)}]
+        container["ports"] = [{"containerPort": _parse_port(flags)}]
     if flags.env:
-        container["env"] = [_variable(text) for text in flags.env]
+        container["env"] = [_parse_env_variable(text) for text in flags.env]
     container["resources"] = {}
     if flags.image_pull_policy:
         container["imagePullPolicy"] = flags.image_pull_policy
@@ -100,19 +108,19 @@ def _pod(session: Session, line: Line) -> Object:
         container["tty"] = True
     spec = {"containers": [container], "restartPolicy": flags.restart or "Always", "dnsPolicy": "ClusterFirst"}
     meta = metadata(name, labels=_labels(flags, name), annotations=_annotations(flags))
-    return draft(session, PODS, meta, spec=spec, status={})
+    return new_object(session, PODS, meta, spec=spec, status={})
 
 
-def _service(session: Session, line: Line) -> Object:
+def _build_service(session: Session, line: Line) -> Object:
     name, flags = line.words[0], line.flags
-    port = _port(flags)
+    port = _parse_port(flags)
     spec = {"ports": [{"protocol": "TCP", "port": port, "targetPort": port}], "selector": _labels(flags, name)}
-    meta = metadata(name, labels=pairs(flags.labels) if flags.labels else {})
-    return draft(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
+    meta = metadata(name, labels=parse_labels(flags.labels) if flags.labels else {})
+    return new_object(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
 
 
 def _labels(flags: Flags, name: str) -> dict[str, str]:
-    return pairs(flags.labels) if flags.labels else {"run": name}
+    return parse_labels(flags.labels) if flags.labels else {"run": name}
 
 
 def _annotations(flags: Flags) -> dict[str, str]:
@@ -121,13 +129,13 @@ def _annotations(flags: Flags) -> dict[str, str]:
     return dict(text.split("=", 1) for text in flags.annotations)
 
 
-def _port(flags: Flags) -> int:
+def _parse_port(flags: Flags) -> int:
     if not re.fullmatch(r"[+-]?\d+", flags.port):
         raise CommandError(f'strconv.Atoi: parsing "{flags.port}": invalid syntax')
     return int(flags.port)
 
 
-def _variable(text: str) -> Object:
+def _parse_env_variable(text: str) -> Object:
     name, equals, value = text.partition("=")
     if not equals or variable(name):
         raise CommandError(f"invalid env: {text}")

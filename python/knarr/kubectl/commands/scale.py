@@ -11,7 +11,7 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
-from knarr.kubectl.resource.mutation import RECORD, patch_cause, query
+from knarr.kubectl.resource.mutation import RECORD, patch_cause, write_params
 from knarr.kubectl.resource.update import fetch_all
 from knarr.kubectl.session import Object, Place, Session
 
@@ -33,15 +33,15 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError(" ".join(["no objects passed to scale", *(str(error) for error in errors)]))
     for place, item, _ in items:
         if how != "client":
-            _resize(session, place, flags, query(flags))
-            patch_cause(session, place, query(flags))
+            _set_replicas(session, place, flags, write_params(flags))
+            patch_cause(session, place, write_params(flags))
         if flags.timeout and how == "none":
-            _wait(session, place, flags)
+            _wait_for_replicas(session, place, flags)
         show(item)
     raise_all(errors)
 
 
-def _resize(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> None:
+def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> None:
     """Set the replicas, atomically with any precondition. Raises CommandError if the precondition is not met."""
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
@@ -50,7 +50,7 @@ def _resize(session: Session, place: Place, flags: Flags, params: dict[str, str]
     end = time.monotonic() + _RETRY_SECONDS
     while True:
         scale: Object = session.get(path)
-        _check(scale, flags)
+        _check_preconditions(scale, flags)
         scale["spec"]["replicas"] = flags.replicas
         try:
             session.ask("PUT", path, params, scale)
@@ -61,7 +61,7 @@ def _resize(session: Session, place: Place, flags: Flags, params: dict[str, str]
             time.sleep(1)
 
 
-def _check(scale: Object, flags: Flags) -> None:
+def _check_preconditions(scale: Object, flags: Flags) -> None:
     size, version = scale["spec"].get("replicas", 0), scale["metadata"]["resourceVersion"]
     if flags.current_replicas not in (-1, size):
         raise CommandError(f"Expected replicas to be {flags.current_replicas}, was {size}")
@@ -69,7 +69,7 @@ def _check(scale: Object, flags: Flags) -> None:
         raise CommandError(f"Expected resource version to be {flags.resource_version}, was {version}")
 
 
-def _wait(session: Session, place: Place, flags: Flags) -> None:
+def _wait_for_replicas(session: Session, place: Place, flags: Flags) -> None:
     """Wait until the workload has the requested replicas, or somebody else scales it."""
     end = time.monotonic() + flags.timeout
     while True:

@@ -9,11 +9,11 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import draft_printer
+from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
-from knarr.kubectl.resource.mutation import VALIDATE, field_manager, query
-from knarr.kubectl.resource.update import difference
+from knarr.kubectl.resource.mutation import VALIDATE, field_manager, write_params
+from knarr.kubectl.resource.update import strategic_diff
 from knarr.kubectl.session import Object, Session
 from knarr.values import label_value, qualified_name
 
@@ -22,7 +22,7 @@ _EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 def _taint(session: Session, line: Line) -> None:
     flags = line.flags
-    resources, words = _split(line.words)
+    resources, words = _split_arguments(line.words)
     try:
         wanted, removed = parse(words)
     except CommandError as error:
@@ -30,36 +30,36 @@ def _taint(session: Session, line: Line) -> None:
     kind = session.kind(resources[0])
     if kind.resource.kind != "Node":
         raise CommandError(f"invalid resource type {resources[0].lower()}, only node types are supported")
-    _check(flags, resources, wanted, removed)
+    _validate_arguments(flags, resources, wanted, removed)
     how = dry_run(flags)
 
     def taint(item: Item) -> None:
         before, name = item.object, item.place.name
         known = before["spec"].get("taints") or []
-        if not flags.overwrite and (both := [each["key"] for each in wanted if _find(known, each)]):
+        if not flags.overwrite and (both := [each["key"] for each in wanted if _has_matching_taint(known, each)]):
             why = f"already has {','.join(both)} taint(s) with same effect(s) and --overwrite is false"
             raise CommandError(f"node {name} {why}")
         after = deepcopy(before)
         done, after["spec"]["taints"] = apply_taints(known, wanted, removed, overwrite=flags.overwrite)
         if how != "client":
-            after = session.patch(item.place.path(), "strategic", difference(before, after), query(flags))
-        _show(session, after, done)
+            after = session.patch(item.place.path(), "strategic", strategic_diff(before, after), write_params(flags))
+        _print_result(session, after, done)
 
     names = [] if flags.all or flags.selector else resources[1:]
     for_each(session, replace(line, words=["node", *names]), taint)
 
 
-def _show(session: Session, node: Object, done: str) -> None:
+def _print_result(session: Session, node: Object, done: str) -> None:
     """Print the result. Unlike other commands, `taint` does not mention a dry run."""
     flags = session.flags
     if flags.output or flags.template:
-        show = printer if dry_run(flags) == "client" else draft_printer
+        show = printer if dry_run(flags) == "client" else typed_printer
         show(session, done)(node)
     else:
         session.say(f"{name_of(node)} {done}")
 
 
-def _split(words: list[str]) -> tuple[list[str], list[str]]:
+def _split_arguments(words: list[str]) -> tuple[list[str], list[str]]:
     """Split the arguments into node names and taints."""
     about = ["=" in word or ":" in word or word.endswith("-") for word in words]
     first = about.index(True) if True in about else len(words)
@@ -73,7 +73,7 @@ def _split(words: list[str]) -> tuple[list[str], list[str]]:
     return words[:first], words[first:]
 
 
-def _check(flags: Flags, resources: list[str], wanted: list[Object], removed: list[Object]) -> None:
+def _validate_arguments(flags: Flags, resources: list[str], wanted: list[Object], removed: list[Object]) -> None:
     conflicts = [
         f"{taint['key']}={taint.get('effect', '')}"
         for new in wanted
@@ -95,20 +95,20 @@ def parse(words: list[str]) -> tuple[list[Object], list[Object]]:
     wanted: list[Object] = []
     removed = []
     for word in words:
-        taint = _parse(word.removesuffix("-"))
+        taint = _parse_taint(word.removesuffix("-"))
         if word.endswith("-"):
             removed.append({key: value for key, value in taint.items() if key != "value"})
             continue
         if "effect" not in taint:
             raise CommandError(f"invalid taint spec: {word}")
-        if _find(wanted, taint):
+        if _has_matching_taint(wanted, taint):
             shown = f"{{{taint['key']} {taint.get('value', '')} {taint['effect']} <nil>}}"
             raise CommandError(f"duplicated taints with the same key and effect: {shown}")
         wanted.append(taint)
     return wanted, removed
 
 
-def _parse(text: str) -> Object:
+def _parse_taint(text: str) -> Object:
     pair, colon, effect = text.partition(":")
     key, equals, value = pair.partition("=") if colon else (text, "", "")
     if ":" in effect:
@@ -127,7 +127,7 @@ def apply_taints(
 ) -> tuple[str, list[Object]]:
     """Returns the operation's name for the output, and the node's new taints. Raises an error for each taint to remove
     that the node does not have."""
-    taints = wanted + [taint for taint in known if not _find(wanted, taint)]
+    taints = wanted + [taint for taint in known if not _has_matching_taint(wanted, taint)]
     added = len(taints) != len(known)
     errors: list[Exception] = []
     deleted = False
@@ -144,7 +144,7 @@ def apply_taints(
     return "tainted" if added else "untainted", taints
 
 
-def _find(taints: list[Object], wanted: Object) -> bool:
+def _has_matching_taint(taints: list[Object], wanted: Object) -> bool:
     return any(_matches(wanted, taint) for taint in taints)
 
 

@@ -24,7 +24,7 @@ def _version(session: Session, line: Line) -> None:
         raise CommandError(f"extra arguments: [{' '.join(line.words)}]")
     if flags.output not in ("", "json", "yaml"):
         raise CommandError("--output must be 'yaml' or 'json'")
-    versions: Object = {"clientVersion": _client(), "kustomizeVersion": _KUSTOMIZE}
+    versions: Object = {"clientVersion": _client_version(), "kustomizeVersion": _KUSTOMIZE}
     failure: Exception | None = None
     if not flags.client:
         try:
@@ -43,10 +43,10 @@ def _version(session: Session, line: Line) -> None:
     if failure:
         raise failure
     if server:
-        _warn(session, server)
+        _warn_if_version_skew(session, server)
 
 
-def _client() -> Object:
+def _client_version() -> Object:
     """The client's version, with the fields that kubectl reports."""
     major, minor, _ = VERSION.removeprefix("v").split(".")
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
@@ -63,7 +63,7 @@ def _client() -> Object:
     }
 
 
-def _warn(session: Session, server: Object) -> None:
+def _warn_if_version_skew(session: Session, server: Object) -> None:
     ours = [int(part) for part in VERSION.removeprefix("v").split(".")[:2]]
     theirs = [int(part) for part in server["gitVersion"].removeprefix("v").split(".")[:2]]
     if ours[0] != theirs[0] or abs(ours[1] - theirs[1]) > _SKEW_MAX:

@@ -50,7 +50,7 @@ class Kubeconfigs:
             document = _read(file)
             self.current = self.current or document.get("current-context") or ""
             self.rest = {key: document[key] for key in ("extensions", "preferences") if document.get(key)} | self.rest
-            for section, entries in _entries(document).items():
+            for section, entries in _entries_by_section(document).items():
                 for name, content in entries.items():
                     if name not in self.sections[section]:
                         self.sections[section][name] = content
@@ -63,7 +63,7 @@ class Kubeconfigs:
 
     def document(self) -> Object:
         """Everything in one document."""
-        return _document(self.rest | {"current-context": self.current}, self.sections)
+        return _build_document(self.rest | {"current-context": self.current}, self.sections)
 
     def folder(self, section: str, name: str) -> Path:
         """The directory against which an entry's relative file names are resolved."""
@@ -75,7 +75,9 @@ class Kubeconfigs:
         if relative:
             folder = file.parent.absolute()
             named = {key: content[key] for key in _PATHS[section] if content.get(key)}
-            content = content | {key: _relative(os.path.normpath(folder / path), folder) for key, path in named.items()}
+            content = content | {
+                key: _relative_path(os.path.normpath(folder / path), folder) for key, path in named.items()
+            }
         _rewrite(file, lambda document, sections: sections[section].update({name: content}))
 
     def remove(self, section: str, name: str) -> None:
@@ -99,26 +101,26 @@ def _read(file: Path) -> Object:
         return {}
 
 
-def _entries(document: Object) -> dict[str, dict[str, Object]]:
+def _entries_by_section(document: Object) -> dict[str, dict[str, Object]]:
     return {
         section: {entry.get("name") or "": dict(entry.get(singular) or {}) for entry in document.get(section) or []}
         for section, singular in SECTIONS.items()
     }
 
 
-def _document(fields: Object, sections: dict[str, dict[str, Object]]) -> Object:
+def _build_document(fields: Object, sections: dict[str, dict[str, Object]]) -> Object:
     """A kubeconfig as kubectl writes it: sorted, with an empty list as null."""
     document: Object = {"kind": "Config", "apiVersion": "v1"}
     for section in ("clusters", "users", "contexts"):
         entries, singular = sections[section], SECTIONS[section]
         document[section] = [
-            {"name": name, singular: _complete(section, entries[name])} for name in sorted(entries)
+            {"name": name, singular: _with_required_fields(section, entries[name])} for name in sorted(entries)
         ] or None
     document["current-context"] = fields.get("current-context") or ""
     return document | {key: fields[key] for key in ("preferences", "extensions") if fields.get(key)}
 
 
-def _complete(section: str, content: Object) -> Object:
+def _with_required_fields(section: str, content: Object) -> Object:
     """The fields in kubectl's order, with those that it always writes."""
     full = _REQUIRED_FIELDS[section] | {key: value for key, value in content.items() if value}
     if "exec" in full:
@@ -134,9 +136,9 @@ def _rewrite(file: Path, work: Callable[[Object, dict[str, dict[str, Object]]], 
     """Rewrite a file, which may contain secrets. It is read again, because `put` may follow another change."""
     with _locked(file):
         document = _read(file)
-        sections = _entries(document)
+        sections = _entries_by_section(document)
         work(document, sections)
-        text = yaml_dump(_document(document, sections))
+        text = yaml_dump(_build_document(document, sections))
         with open(file, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as out:
             out.write(text)
 
@@ -156,7 +158,7 @@ def _locked(file: Path) -> Iterator[None]:
         lock.unlink(missing_ok=True)
 
 
-def _relative(path: str, folder: Path) -> str:
+def _relative_path(path: str, folder: Path) -> str:
     """Make a path relative to the kubeconfig's folder if it lies below that folder."""
     return str(Path(path).relative_to(folder)) if Path(path).is_relative_to(folder) else path
 

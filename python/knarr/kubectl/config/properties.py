@@ -47,7 +47,7 @@ def parse(text: str) -> Property:
     return Property(first, ".".join(rest[:end]), path, known)
 
 
-def value(kind: Any, text: str, *, raw: bool = False) -> object:
+def parse_value(kind: Any, text: str, *, raw: bool = False) -> object:
     """Parse a property's value. raw: bytes are given as they are, not as base64. Raises CommandError."""
     if kind is bool:
         if text not in ("1", "t", "T", "TRUE", "true", "True", "0", "f", "F", "FALSE", "false", "False"):
@@ -65,7 +65,7 @@ def value(kind: Any, text: str, *, raw: bool = False) -> object:
     return text
 
 
-def change(config: Kubeconfigs, wanted: Property, new: object) -> None:
+def set_property(config: Kubeconfigs, wanted: Property, new: object) -> None:
     """Store a value. None: remove the field, the entry or the section. Raises CommandError."""
     if not wanted.section:
         config.set_field(wanted.path[0], new or "" if len(wanted.path) == 1 else {wanted.path[1]: new} if new else {})

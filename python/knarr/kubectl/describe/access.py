@@ -19,7 +19,7 @@ _ACCOUNT = "kubernetes.io/service-account"
 
 
 @describes("", "ServiceAccount")
-def service_account(subject: Subject, text: Text) -> None:
+def describe_service_account(subject: Subject, text: Text) -> None:
     write_names(subject, text)
     write_labels(subject, text)
     pulling = [each["name"] for each in subject.item.get("imagePullSecrets") or []]
@@ -48,17 +48,19 @@ def _is_token(secret: Object, account: Subject) -> bool:
 
 @describes("rbac.authorization.k8s.io", "Role", events=None)
 @describes("rbac.authorization.k8s.io", "ClusterRole", events=None)
-def role(subject: Subject, text: Text) -> None:
+def describe_role(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     rules = text.section("PolicyRule")
-    rules.table(("Resources", "Non-Resource URLs", "Resource Names", "Verbs"), rows(subject.item.get("rules") or ()))
+    rules.table(
+        ("Resources", "Non-Resource URLs", "Resource Names", "Verbs"), policy_rule_rows(subject.item.get("rules") or ())
+    )
 
 
 Row = tuple[str, list[str], list[str], list[str]]
 
 
-def rows(rules: Sequence[Object]) -> list[Row]:
+def policy_rule_rows(rules: Sequence[Object]) -> list[Row]:
     """RBAC rules in kubectl's columns: a resource such as `deployments.apps/scale`, URLs, names, verbs. Every resource
     and every URL has its own row.
 
@@ -67,7 +69,7 @@ def rows(rules: Sequence[Object]) -> list[Row]:
     verbs: dict[tuple[str, str, str | None], list[str]] = {}
     urls: list[tuple[str, str]] = []
     for rule in rules:
-        for key in _resources(rule):
+        for key in _expand_resources(rule):
             known = verbs.setdefault(key, [])
             known += [verb for verb in dict.fromkeys(rule["verbs"]) if verb not in known]
         urls += [(url, verb) for url in rule.get("nonResourceURLs") or [] for verb in rule["verbs"]]
@@ -81,7 +83,7 @@ def rows(rules: Sequence[Object]) -> list[Row]:
     return [row for _, row in sorted(found, key=lambda pair: format_value(pair[0]))]
 
 
-def _resources(rule: Object) -> Iterator[tuple[str, str, str | None]]:
+def _expand_resources(rule: Object) -> Iterator[tuple[str, str, str | None]]:
     for group in rule.get("apiGroups") or []:
         for resource in rule.get("resources") or []:
             for name in rule.get("resourceNames") or [None]:
@@ -95,7 +97,7 @@ def _qualified_resource(group: str, resource: str) -> str:
 
 @describes("rbac.authorization.k8s.io", "RoleBinding", events=None)
 @describes("rbac.authorization.k8s.io", "ClusterRoleBinding", events=None)
-def binding(subject: Subject, text: Text) -> None:
+def describe_binding(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     bound = text.section("Role")
@@ -110,7 +112,7 @@ def binding(subject: Subject, text: Text) -> None:
 
 
 @describes("certificates.k8s.io", "CertificateSigningRequest")
-def signing_request(subject: Subject, text: Text) -> None:
+def describe_signing_request(subject: Subject, text: Text) -> None:
     from cryptography import x509
 
     spec = subject.spec
@@ -127,7 +129,7 @@ def signing_request(subject: Subject, text: Text) -> None:
         text.field("Signer", spec["signerName"])
     if "expirationSeconds" in spec:
         text.field("Requested Duration", duration(spec["expirationSeconds"]))
-    text.field("Status", _state(subject.status))
+    text.field("Status", _format_csr_status(subject.status))
 
     def listed(title: str, values: Sequence[str]) -> None:
         for at, value in enumerate(values):
@@ -158,7 +160,7 @@ def signing_request(subject: Subject, text: Text) -> None:
     listed("IP Addresses", [str(address) for address in others.get_values_for_type(x509.IPAddress)])
 
 
-def _state(status: Object) -> str:
+def _format_csr_status(status: Object) -> str:
     found = {each["type"] for each in status.get("conditions") or []}
     said = "Denied" if "Denied" in found else "Approved" if "Approved" in found else "Pending"
     return said + (",Failed" if "Failed" in found else "") + (",Issued" if status.get("certificate") else "")

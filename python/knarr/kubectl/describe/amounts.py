@@ -15,7 +15,7 @@ Amounts = dict[str, Quantity]
 ZERO: Final = Quantity(0)
 
 
-def requests(pod: Object) -> Amounts:
+def pod_requests(pod: Object) -> Amounts:
     """The requests of all containers that run at the same time. While one is resized, the larger amount counts."""
     spec, status = pod["spec"], pod.get("status") or {}
     statuses = [*(status.get("containerStatuses") or []), *(status.get("initContainerStatuses") or [])]
@@ -31,19 +31,19 @@ def requests(pod: Object) -> Amounts:
         found = actual.get(container["name"])
         if found is None:
             return wanted
-        now = _maximum(
+        now = _max_per_resource(
             _parse_amounts(found["resources"].get("requests")), _parse_amounts(found.get("allocatedResources"))
         )
-        return now if refused else _maximum(wanted, now)
+        return now if refused else _max_per_resource(wanted, now)
 
-    return total([_peak_total(spec, of), _parse_amounts(spec.get("overhead"))])
+    return sum_amounts([_peak_total(spec, of), _parse_amounts(spec.get("overhead"))])
 
 
-def limits(pod: Object) -> Amounts:
+def pod_limits(pod: Object) -> Amounts:
     spec = pod["spec"]
     found = _peak_total(spec, lambda container: _parse_amounts((container.get("resources") or {}).get("limits")))
     overhead = _parse_amounts(spec.get("overhead"))
-    return total([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
+    return sum_amounts([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
 
 
 def _peak_total(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
@@ -53,18 +53,18 @@ def _peak_total(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
     peak: Amounts = {}
     for container in spec.get("initContainers") or []:
         if _is_sidecar(container):
-            sidecars = total([sidecars, of(container)])
-            peak = _maximum(peak, sidecars)
+            sidecars = sum_amounts([sidecars, of(container)])
+            peak = _max_per_resource(peak, sidecars)
         else:
-            peak = _maximum(peak, total([of(container), sidecars]))
-    return _maximum(total([*map(of, spec["containers"]), sidecars]), peak)
+            peak = _max_per_resource(peak, sum_amounts([of(container), sidecars]))
+    return _max_per_resource(sum_amounts([*map(of, spec["containers"]), sidecars]), peak)
 
 
 def _is_sidecar(container: Object) -> bool:
     return container.get("restartPolicy") == "Always"
 
 
-def total(found: Iterable[Amounts]) -> Amounts:
+def sum_amounts(found: Iterable[Amounts]) -> Amounts:
     result: Amounts = {}
     for amounts in found:
         for name, amount in amounts.items():
@@ -72,7 +72,7 @@ def total(found: Iterable[Amounts]) -> Amounts:
     return result
 
 
-def _maximum(first: Amounts, second: Amounts) -> Amounts:
+def _max_per_resource(first: Amounts, second: Amounts) -> Amounts:
     """The larger amount of each resource."""
     return first | {name: amount for name, amount in second.items() if name not in first or amount > first[name]}
 

@@ -10,14 +10,14 @@ from urllib.parse import quote
 from knarr.codec import Quantity
 from knarr.kits.text.gofmt import format_value, quoted
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import commas, format_bool, format_local_time
+from knarr.kubectl.describe.values import format_bool, format_local_time, join_values
 from knarr.kubectl.session import Object
 
 #: The fields of a pod whose values kubectl looks up for the environment.
 _KNOWN: Final = ("metadata.name", "metadata.namespace")
 
 
-def containers(
+def describe_containers(
     text: Text, title: str, found: Sequence[Object], statuses: Sequence[Object] = (), pod: Object | None = None
 ) -> None:
     """Describe the containers of a pod, or of a template if `pod` is None."""
@@ -27,19 +27,19 @@ def containers(
         status = by_name.get(container["name"])
         text.inside(2 if pod else 1).row(f"{container['name']}:")
         inside = text.inside(4 if pod else 2)
-        _identity(inside, container, status)
-        _commands(inside, container)
+        _describe_basic_info(inside, container, status)
+        _describe_command(inside, container)
         if status is not None:
-            _state(inside, status)
-        resources(inside, container.get("resources") or {})
+            _describe_status(inside, status)
+        describe_resources(inside, container.get("resources") or {})
         for name in ("liveness", "readiness", "startup"):
             if container.get(f"{name}Probe"):
-                inside.field(name.capitalize(), probe(container[f"{name}Probe"]))
-        _environment(inside, container, pod)
-        _mounts(inside, container)
+                inside.field(name.capitalize(), format_probe(container[f"{name}Probe"]))
+        _describe_environment(inside, container, pod)
+        _describe_mounts(inside, container)
 
 
-def _identity(text: Text, container: Object, status: Object | None) -> None:
+def _describe_basic_info(text: Text, container: Object, status: Object | None) -> None:
     if status is not None:
         text.field("Container ID", status.get("containerID", ""))
     text.field("Image", container.get("image", ""))
@@ -50,11 +50,11 @@ def _identity(text: Text, container: Object, status: Object | None) -> None:
             f"{port.get(field, 0)}/{port.get('protocol', '')}" + (f" ({port['name']})" if port.get("name") else "")
             for port in container.get("ports") or []
         ]
-        text.field(f"{title}s" if len(ports) > 1 else title, commas(ports) or "<none>")
-    seccomp(text, text.inside(), container)
+        text.field(f"{title}s" if len(ports) > 1 else title, join_values(ports) or "<none>")
+    describe_seccomp(text, text.inside(), container)
 
 
-def seccomp(text: Text, inside: Text, secured: Object) -> None:
+def describe_seccomp(text: Text, inside: Text, secured: Object) -> None:
     """Describe a seccomp profile. secured: a container, or a pod's spec. inside: where the name of a local profile
     goes."""
     profile = (secured.get("securityContext") or {}).get("seccompProfile")
@@ -64,7 +64,7 @@ def seccomp(text: Text, inside: Text, secured: Object) -> None:
             inside.field("LocalhostProfile", profile.get("localhostProfile", ""))
 
 
-def _commands(text: Text, container: Object) -> None:
+def _describe_command(text: Text, container: Object) -> None:
     for title, field in (("Command", "command"), ("Args", "args")):
         if container.get(field):
             inside = text.section(title)
@@ -73,16 +73,16 @@ def _commands(text: Text, container: Object) -> None:
                     inside.row(line)
 
 
-def _state(text: Text, status: Object) -> None:
-    _one_state(text, "State", status.get("state") or {})
+def _describe_status(text: Text, status: Object) -> None:
+    _describe_state(text, "State", status.get("state") or {})
     last = status.get("lastState") or {}
     if last.get("terminated"):
-        _one_state(text, "Last State", last)
+        _describe_state(text, "Last State", last)
     text.field("Ready", format_bool(status.get("ready", False)))
     text.field("Restart Count", status.get("restartCount", 0))
 
 
-def _one_state(text: Text, title: str, state: Object) -> None:
+def _describe_state(text: Text, title: str, state: Object) -> None:
     inside = text.inside()
     if "running" in state:
         text.field(title, "Running")
@@ -105,7 +105,7 @@ def _one_state(text: Text, title: str, state: Object) -> None:
             inside.field("Reason", state["waiting"]["reason"])
 
 
-def resources(text: Text, wanted: Object) -> None:
+def describe_resources(text: Text, wanted: Object) -> None:
     for title in ("Limits", "Requests"):
         amounts = wanted.get(title.lower())
         if amounts:
@@ -114,7 +114,7 @@ def resources(text: Text, wanted: Object) -> None:
                 inside.field(name, amounts[name])
 
 
-def probe(found: Object) -> str:
+def format_probe(found: Object) -> str:
     times = (
         f"delay={found.get('initialDelaySeconds', 0)}s timeout={found.get('timeoutSeconds', 0)}s "
         f"period={found.get('periodSeconds', 0)}s #success={found.get('successThreshold', 0)} "
@@ -138,7 +138,7 @@ def probe(found: Object) -> str:
 # ---- the environment ----
 
 
-def _environment(text: Text, container: Object, pod: Object | None) -> None:
+def _describe_environment(text: Text, container: Object, pod: Object | None) -> None:
     if container.get("envFrom"):
         inside = text.section("Environment Variables from")
         for source in container["envFrom"]:
@@ -193,7 +193,7 @@ def resource_amount(resource: str, divisor: str, container: Mapping[str, Any]) -
 # ---- volumes in containers ----
 
 
-def _mounts(text: Text, container: Object) -> None:
+def _describe_mounts(text: Text, container: Object) -> None:
     mounts = container.get("volumeMounts") or []
     none = () if mounts else ("<none>",)
     text.row("Mounts:", *none)

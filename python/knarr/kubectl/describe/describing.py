@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from knarr.kubectl.describe import access, network, nodes, pods, policies, scaling, settings, storage, workloads
 from knarr.kubectl.describe.generic import generic
-from knarr.kubectl.describe.registry import KINDS, Description
+from knarr.kubectl.describe.registry import KINDS, Describer
 from knarr.kubectl.describe.subject import Subject, events, write_events
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.session import Object, Place, Session
@@ -14,7 +14,7 @@ from knarr.kubectl.session import Object, Place, Session
 #: Importing them registers their kinds.
 _FILES = (access, network, nodes, pods, policies, scaling, settings, storage, workloads)
 
-_GENERIC = Description(generic, (), events)
+_GENERIC = Describer(generic, (), events)
 
 
 def readable(session: Session, place: Place) -> Place:

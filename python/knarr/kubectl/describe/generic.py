@@ -17,25 +17,25 @@ def generic(subject: Subject, text: Text) -> None:
     write_names(subject, text)
     write_labels(subject, text)
     meta = {key: value for key, value in subject.meta.items() if key not in _SHOWN_ABOVE}
-    _fields(text, subject.item | {"metadata": meta})
+    _describe_fields(text, subject.item | {"metadata": meta})
 
 
-def _fields(text: Text, found: dict[str, Any]) -> None:
+def _describe_fields(text: Text, found: dict[str, Any]) -> None:
     for name, value in sorted(found.items()):
         if isinstance(value, dict):
-            _fields(text.section(title(name)), value)
+            _describe_fields(text.section(field_title(name)), value)
         elif isinstance(value, list):
-            inside = text.section(title(name))
+            inside = text.section(field_title(name))
             for each in value:
                 if isinstance(each, dict):
-                    _fields(inside, each)
+                    _describe_fields(inside, each)
                 else:
                     inside.row(each)
         else:
-            text.field(title(name), value)
+            text.field(field_title(name), value)
 
 
-def title(field: str) -> str:
+def field_title(field: str) -> str:
     """`apiVersion` -> `API Version`. Names with digits or dots stay as they are: they are keys, not fields."""
     if not re.fullmatch(r"[A-Za-z-]*", field):
         return field

@@ -11,10 +11,10 @@ from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import (
     annotation_lines,
-    commas,
     format_labels,
     format_local_time,
-    pairs,
+    join_values,
+    label_lines,
     parse_timestamp,
 )
 from knarr.kubectl.session import Object
@@ -28,7 +28,7 @@ _ENDPOINTS_SHOWN = 3
 
 
 @describes("", "Service")
-def service(subject: Subject, text: Text) -> None:
+def describe_service(subject: Subject, text: Text) -> None:
     spec = subject.spec
     write_names(subject, text)
     write_labels(subject, text)
@@ -36,16 +36,16 @@ def service(subject: Subject, text: Text) -> None:
     text.field("Type", spec.get("type", ""))
     if spec.get("ipFamilyPolicy"):
         text.field("IP Family Policy", spec["ipFamilyPolicy"])
-    text.field("IP Families", commas(spec.get("ipFamilies"), ",") or "<none>")
+    text.field("IP Families", join_values(spec.get("ipFamilies"), ",") or "<none>")
     text.field("IP", spec.get("clusterIP", ""))
-    text.field("IPs", commas(spec.get("clusterIPs"), ",") or "<none>")
-    _optional_fields(text, spec, {"External IPs": "externalIPs", "Desired LoadBalancer IP": "loadBalancerIP"})
-    _optional_fields(text, spec, {"External Name": "externalName"})
+    text.field("IPs", join_values(spec.get("clusterIPs"), ",") or "<none>")
+    _write_optional_fields(text, spec, {"External IPs": "externalIPs", "Desired LoadBalancer IP": "loadBalancerIP"})
+    _write_optional_fields(text, spec, {"External Name": "externalName"})
     balanced = (subject.status.get("loadBalancer") or {}).get("ingress")
     if balanced:
-        text.field("LoadBalancer Ingress", commas([_balancer_address(each) for each in balanced]))
+        text.field("LoadBalancer Ingress", join_values([_balancer_address(each) for each in balanced]))
     try:
-        slices = _slices(subject, subject.name)
+        slices = _list_endpoint_slices(subject, subject.name)
     except ApiError:  # describe the Service without endpoints
         slices = []
     for port in spec.get("ports") or []:
@@ -54,7 +54,7 @@ def service(subject: Subject, text: Text) -> None:
         text.field("TargetPort", f"{port.get('targetPort', 0)}/{protocol}")
         if port.get("nodePort"):
             text.row("NodePort:", name, f"{port['nodePort']}/{protocol}")
-        text.field("Endpoints", _endpoints(slices, port.get("name", "")))
+        text.field("Endpoints", _format_endpoints(slices, port.get("name", "")))
     text.field("Session Affinity", spec.get("sessionAffinity", ""))
     policies = {
         "External Traffic Policy": "externalTrafficPolicy",
@@ -63,15 +63,15 @@ def service(subject: Subject, text: Text) -> None:
         "LoadBalancer Source Ranges": "loadBalancerSourceRanges",
         "Traffic Distribution": "trafficDistribution",
     }
-    _optional_fields(text, spec, policies)
+    _write_optional_fields(text, spec, policies)
 
 
-def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
+def _write_optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
     """Write those of the fields that are set."""
     for title, field in fields.items():
         value = spec.get(field)
         if value:
-            text.field(title, commas(value, ",") if isinstance(value, list) else value)
+            text.field(title, join_values(value, ",") if isinstance(value, list) else value)
 
 
 def _balancer_address(ingress: Object) -> str:
@@ -80,12 +80,12 @@ def _balancer_address(ingress: Object) -> str:
     return f"{ingress['ip']} ({ingress['ipMode']})" if "ipMode" in ingress else str(ingress["ip"])
 
 
-def _slices(subject: Subject, name: str) -> list[Object]:
+def _list_endpoint_slices(subject: Subject, name: str) -> list[Object]:
     """The EndpointSlices of a Service. Raises ApiError."""
     return subject.search("endpointslices", "/apis/discovery.k8s.io/v1", labelSelector=f"{_SERVICE_LABEL}={name}")
 
 
-def _endpoints(slices: Sequence[Object], port: str) -> str:
+def _format_endpoints(slices: Sequence[Object], port: str) -> str:
     """The ready addresses behind a port: `10.0.0.1:80,10.0.0.2:80,10.0.0.3:80 + 2 more...`"""
     if not slices:
         return "<none>"
@@ -110,31 +110,31 @@ def _bracket_ipv6(address: str) -> str:
 
 
 @describes("", "Endpoints")
-def endpoints(subject: Subject, text: Text) -> None:
+def describe_endpoints(subject: Subject, text: Text) -> None:
     write_names(subject, text)
     write_labels(subject, text)
     inside = text.section("Subsets")
     for subset in subject.item.get("subsets") or []:
         for title, field in (("Addresses", "addresses"), ("NotReadyAddresses", "notReadyAddresses")):
-            inside.field(title, commas([each["ip"] for each in subset.get(field) or []], ",") or "<none>")
+            inside.field(title, join_values([each["ip"] for each in subset.get(field) or []], ",") or "<none>")
         if subset.get("ports"):
-            _ports(inside.section("Ports"), subset["ports"])
+            _describe_ports(inside.section("Ports"), subset["ports"])
         text.row()
 
 
-def _ports(text: Text, found: Sequence[Object]) -> None:
+def _describe_ports(text: Text, found: Sequence[Object]) -> None:
     rows = ((port.get("name") or "<unset>", port.get("port", "<unset>"), port.get("protocol", "")) for port in found)
     text.table(("Name", "Port", "Protocol"), rows)
 
 
 @describes("discovery.k8s.io", "EndpointSlice")
-def endpoint_slice(subject: Subject, text: Text) -> None:
+def describe_endpoint_slice(subject: Subject, text: Text) -> None:
     item = subject.item
     write_names(subject, text)
     write_labels(subject, text)
     text.field("AddressType", item["addressType"])
     if item.get("ports"):
-        _ports(text.section("Ports"), item["ports"])
+        _describe_ports(text.section("Ports"), item["ports"])
     else:
         text.row("Ports: <unset>")
     if not item.get("endpoints"):
@@ -142,7 +142,7 @@ def endpoint_slice(subject: Subject, text: Text) -> None:
         return
     text.row("Endpoints:")
     for each in item["endpoints"]:
-        text.inside().field("- Addresses", commas(each.get("addresses")) or "<none>")
+        text.inside().field("- Addresses", join_values(each.get("addresses")) or "<none>")
         inside = text.inside(4)
         ready = (each.get("conditions") or {}).get("ready", "<unset>")
         inside.section("Conditions").field("Ready", ready)
@@ -157,35 +157,35 @@ def endpoint_slice(subject: Subject, text: Text) -> None:
 
 
 @describes("networking.k8s.io", "Ingress")
-def ingress(subject: Subject, text: Text) -> None:
+def describe_ingress(subject: Subject, text: Text) -> None:
     spec = subject.spec
     text.field("Name", subject.name)
-    text.field("Labels", *pairs(subject.meta.get("labels")))
+    text.field("Labels", *label_lines(subject.meta.get("labels")))
     text.field("Namespace", subject.namespace)
     balanced = (subject.status.get("loadBalancer") or {}).get("ingress") or []
     addresses = {each.get("ip") or each.get("hostname") or "" for each in balanced} - {""}
     text.field("Address", ",".join(sorted(addresses)))
     text.field("Ingress Class", spec.get("ingressClassName", "<none>"))
-    default = _backend(subject, spec["defaultBackend"]) if spec.get("defaultBackend") else "<default>"
+    default = _format_backend(subject, spec["defaultBackend"]) if spec.get("defaultBackend") else "<default>"
     text.field("Default backend", default)
     if spec.get("tls"):
         inside = text.section("TLS")
         for each in spec["tls"]:
             terminates = f"{each['secretName']} terminates" if each.get("secretName") else "SNI routes"
-            inside.row(f"{terminates} {commas(each.get('hosts'), ',')}")
+            inside.row(f"{terminates} {join_values(each.get('hosts'), ',')}")
     inside = text.section("Rules")
     inside.table(("Host", "Path", "Backends"), ())
     rules = [rule for rule in spec.get("rules") or [] if rule.get("http")]
     for rule in rules:
         inside.row(rule.get("host") or "*", "")
         for path in rule["http"].get("paths") or []:
-            text.inside(4).row("", f"{path.get('path', '')} ", _backend(subject, path["backend"]))
+            text.inside(4).row("", f"{path.get('path', '')} ", _format_backend(subject, path["backend"]))
     if not rules:
         inside.row("*", "*", default)
     text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 
-def _backend(subject: Subject, backend: Object) -> str:
+def _format_backend(subject: Subject, backend: Object) -> str:
     """`web:80 (10.0.0.1:8080)`, or the object that gets the requests."""
     wanted = backend.get("service")
     if not wanted:
@@ -196,17 +196,17 @@ def _backend(subject: Subject, backend: Object) -> str:
     number, name = (wanted.get("port") or {}).get("number"), (wanted.get("port") or {}).get("name", "")
     said = f"{wanted['name']}:{number or name}"
     try:
-        slices = _slices(subject, wanted["name"])
+        slices = _list_endpoint_slices(subject, wanted["name"])
         found = subject.session.get(f"/api/v1/namespaces/{subject.namespace}/services/{wanted['name']}")
     except ApiError as error:
         return f"{said} (<error: {error.message}>)"
     ports = found["spec"].get("ports") or []
     matching = [port for port in ports if (port["port"] == number if number else port.get("name") == name)]
-    return f"{said} ({_endpoints(slices, matching[-1].get('name', '') if matching else '')})"
+    return f"{said} ({_format_endpoints(slices, matching[-1].get('name', '') if matching else '')})"
 
 
 @describes("networking.k8s.io", "IngressClass")
-def ingress_class(subject: Subject, text: Text) -> None:
+def describe_ingress_class(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     text.field("Controller", subject.spec.get("controller", ""))
@@ -223,16 +223,16 @@ def ingress_class(subject: Subject, text: Text) -> None:
 
 
 @describes("networking.k8s.io", "ServiceCIDR", versions=("v1", "v1beta1"))
-def service_cidr(subject: Subject, text: Text) -> None:
+def describe_service_cidr(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
-    text.field("CIDRs", commas(subject.spec.get("cidrs")))
+    text.field("CIDRs", join_values(subject.spec.get("cidrs")))
     if subject.status.get("conditions"):
         text.row("Status:")
-        conditions(text, subject.status["conditions"])
+        describe_conditions(text, subject.status["conditions"])
 
 
-def conditions(text: Text, found: Sequence[Object]) -> None:
+def describe_conditions(text: Text, found: Sequence[Object]) -> None:
     """Write the conditions with their transition times."""
     rows = (
         (
@@ -248,7 +248,7 @@ def conditions(text: Text, found: Sequence[Object]) -> None:
 
 
 @describes("networking.k8s.io", "IPAddress", versions=("v1", "v1beta1"))
-def address(subject: Subject, text: Text) -> None:
+def describe_ip_address(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     parent = subject.spec.get("parentRef")
@@ -262,7 +262,7 @@ def address(subject: Subject, text: Text) -> None:
 
 
 @describes("networking.k8s.io", "NetworkPolicy", events=None)
-def network_policy(subject: Subject, text: Text) -> None:
+def describe_network_policy(subject: Subject, text: Text) -> None:
     spec = subject.spec
     write_names(subject, text)
     text.field("Created on", f"{parse_timestamp(subject.meta['creationTimestamp']):%Y-%m-%d %H:%M:%S %z %Z}")
@@ -276,13 +276,13 @@ def network_policy(subject: Subject, text: Text) -> None:
     for way, peers, about in (("ingress", "from", "source"), ("egress", "to", "destination")):
         if way.capitalize() in types:
             inside.row(f"Allowing {way} traffic:")
-            _rules(text.inside(4), spec.get(way) or [], way, peers, about)
+            _describe_policy_rules(text.inside(4), spec.get(way) or [], way, peers, about)
         else:
             inside.row(f"Not affecting {way} traffic")
-    inside.row(f"Policy Types: {commas(types) or '<none>'}")
+    inside.row(f"Policy Types: {join_values(types) or '<none>'}")
 
 
-def _rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str) -> None:
+def _describe_policy_rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str) -> None:
     if not rules:
         text.row(f"<none> (Selected pods are isolated for {way} connectivity)")
     for at, rule in enumerate(rules):
@@ -299,14 +299,14 @@ def _rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str
         if not rule.get(peers):
             text.row(f"{peers.capitalize()}: <any> (traffic not restricted by {about})")
         for peer in rule.get(peers) or []:
-            _peer(text.section(peers.capitalize()), peer)
+            _describe_peer(text.section(peers.capitalize()), peer)
 
 
-def _peer(text: Text, peer: Object) -> None:
+def _describe_peer(text: Text, peer: Object) -> None:
     for title, field in (("NamespaceSelector", "namespaceSelector"), ("PodSelector", "podSelector")):
         if field in peer:
             text.row(f"{title}: {selector_text(peer[field]) or '<none>'}")
     if "ipBlock" in peer:
         inside = text.section("IPBlock")
         inside.row(f"CIDR: {peer['ipBlock']['cidr']}")
-        inside.row(f"Except: {commas(peer['ipBlock'].get('except'))}")
+        inside.row(f"Except: {join_values(peer['ipBlock'].get('except'))}")

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.codec import Quantity
-from knarr.kubectl.describe.amounts import ZERO, Amounts, limits, requests, total
+from knarr.kubectl.describe.amounts import ZERO, Amounts, pod_limits, pod_requests, sum_amounts
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events, events_about
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, commas, format_local_time, pairs
+from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, join_values, label_lines
 from knarr.kubectl.session import Object
 
 _ROLE = "node-role.kubernetes.io/"
@@ -32,24 +32,24 @@ _SYSTEM = {
 }
 
 
-def _events(subject: Subject) -> list[Object]:
+def _node_events(subject: Subject) -> list[Object]:
     """Find a node's events: controllers report them under its uid, the kubelet under its name."""
     return [*events(subject), *events_about(subject, kind="Node", uid=subject.name)]
 
 
-@describes("", "Node", events=_events)
-def node(subject: Subject, text: Text) -> None:
+@describes("", "Node", events=_node_events)
+def describe_node(subject: Subject, text: Text) -> None:
     meta, spec, status = subject.meta, subject.spec, subject.status
     text.field("Name", subject.name)
-    text.field("Roles", commas(sorted(_roles(meta.get("labels") or {})), ",") or "<none>")
-    text.field("Labels", *pairs(meta.get("labels")))
+    text.field("Roles", join_values(sorted(_roles(meta.get("labels") or {})), ",") or "<none>")
+    text.field("Labels", *label_lines(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
     text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     taints = sorted(spec.get("taints") or [], key=lambda taint: f"{taint['effect']},{taint['key']}")
-    text.field("Taints", *map(_taint, taints))
+    text.field("Taints", *map(_format_taint, taints))
     text.field("Unschedulable", spec.get("unschedulable", False))
-    _lease(subject, text)
-    _conditions(text, status.get("conditions") or ())
+    _describe_lease(subject, text)
+    _describe_conditions(text, status.get("conditions") or ())
     addresses = text.section("Addresses")
     for each in status.get("addresses") or []:
         addresses.field(each["type"], each["address"])
@@ -65,7 +65,7 @@ def node(subject: Subject, text: Text) -> None:
     if spec.get("podCIDR"):
         text.field("PodCIDR", spec["podCIDR"])
     if spec.get("podCIDRs"):
-        text.field("PodCIDRs", commas(spec["podCIDRs"], ","))
+        text.field("PodCIDRs", join_values(spec["podCIDRs"], ","))
     if spec.get("providerID"):
         text.field("ProviderID", spec["providerID"])
     running = f"spec.nodeName={subject.name},status.phase!=Succeeded,status.phase!=Failed"
@@ -74,7 +74,7 @@ def node(subject: Subject, text: Text) -> None:
     except Forbidden:
         text.field("Pods", "not authorized")
     else:
-        _usage(text, pods, status.get("allocatable") or status.get("capacity") or {})
+        _describe_allocated_resources(text, pods, status.get("allocatable") or status.get("capacity") or {})
 
 
 def _roles(labels: dict[str, str]) -> set[str]:
@@ -82,13 +82,13 @@ def _roles(labels: dict[str, str]) -> set[str]:
     return (found | {labels.get(_OLD_ROLE, "")}) - {""}
 
 
-def _taint(taint: Object) -> str:
+def _format_taint(taint: Object) -> str:
     """Format a taint as `key=value:NoSchedule`."""
     value = f"={taint['value']}" if taint.get("value") else ""
     return f"{taint['key']}{value}:{taint['effect']}"
 
 
-def _lease(subject: Subject, text: Text) -> None:
+def _describe_lease(subject: Subject, text: Text) -> None:
     try:
         path = f"/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{subject.name}"
         lease = subject.session.get(path).get("spec") or {}
@@ -102,7 +102,7 @@ def _lease(subject: Subject, text: Text) -> None:
         inside.field(title, format_local_time(time) if time else "<unset>")
 
 
-def _conditions(text: Text, found: Sequence[Object]) -> None:
+def _describe_conditions(text: Text, found: Sequence[Object]) -> None:
     if not found:
         return
     inside = text.section("Conditions")
@@ -117,18 +117,18 @@ def _conditions(text: Text, found: Sequence[Object]) -> None:
 # ---- resources ----
 
 
-def _usage(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> None:
+def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> None:
     """Each pod's share of the node, and that of all together."""
     room = {name: Quantity(amount) for name, amount in allocatable.items()}
     text.field("Non-terminated Pods", f"({len(pods)} in total)")
     head = ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age")
-    wanted = [(requests(pod), limits(pod)) for pod in pods]
+    wanted = [(pod_requests(pod), pod_limits(pod)) for pod in pods]
     shares = (
         (
             pod["metadata"]["namespace"],
             pod["metadata"]["name"],
             "",
-            *(_share(each, name, room) for name in ("cpu", "memory") for each in amounts),
+            *(_format_with_percent(each, name, room) for name in ("cpu", "memory") for each in amounts),
             age(pod["metadata"].get("creationTimestamp")),
         )
         for pod, amounts in zip(pods, wanted, strict=True)
@@ -137,15 +137,15 @@ def _usage(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> N
     text.row("Allocated resources:")
     inside = text.inside()
     inside.row("(Total limits may be over 100 percent, i.e., overcommitted.)")
-    both = total(each for each, _ in wanted), total(each for _, each in wanted)
+    both = sum_amounts(each for each, _ in wanted), sum_amounts(each for _, each in wanted)
     huge = sorted(name for name in room if name.startswith(_HUGE_PAGES))
     others = sorted(set(room) - {*_STANDARD, *huge, "pods"})
-    rows = [(name, *(_share(each, name, room) for each in both)) for name in (*_STANDARD, *huge)]
+    rows = [(name, *(_format_with_percent(each, name, room) for each in both)) for name in (*_STANDARD, *huge)]
     rows += [(name, *(str(each.get(name, ZERO)) for each in both)) for name in others]
     inside.table(("Resource", "Requests", "Limits"), rows)
 
 
-def _share(amounts: Amounts, name: str, room: Amounts) -> str:
+def _format_with_percent(amounts: Amounts, name: str, room: Amounts) -> str:
     """Format an amount with its percentage of the node: `100m (5%)`."""
     amount, whole = amounts.get(name, ZERO), room.get(name, ZERO)
     part = amount.milli / whole.milli if name == "cpu" and whole else amount.value / whole.value if whole else 0

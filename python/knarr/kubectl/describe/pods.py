@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.describe.containers import containers, resources, seccomp
+from knarr.kubectl.describe.containers import describe_containers, describe_resources, describe_seccomp
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, write_events
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, pairs
-from knarr.kubectl.describe.volumes import volumes
+from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, label_lines
+from knarr.kubectl.describe.volumes import describe_volumes
 from knarr.kubectl.session import Object, Session
 from knarr.pods import qos_class
 from knarr.values import selector_text
@@ -18,14 +18,14 @@ from knarr.values import selector_text
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
 
-def _events(subject: Subject) -> list[Object]:
+def _pod_events(subject: Subject) -> list[Object]:
     """Find a pod's events. For a mirror pod, the kubelet reports them under the uid of the static pod."""
     mirrored = (subject.meta.get("annotations") or {}).get(_MIRROR)
     return events_about(subject, uid=mirrored or subject.meta["uid"])
 
 
-@describes("", "Pod", events=_events)
-def pod(subject: Subject, text: Text) -> None:
+@describes("", "Pod", events=_pod_events)
+def describe_pod(subject: Subject, text: Text) -> None:
     item, meta, spec, status = subject.item, subject.meta, subject.spec, subject.status
     text.field("Name", meta["name"])
     text.field("Namespace", meta["namespace"])
@@ -42,10 +42,10 @@ def pod(subject: Subject, text: Text) -> None:
     text.field("Node", f"{spec['nodeName']}/{status.get('hostIP', '')}" if spec.get("nodeName") else "<none>")
     if status.get("startTime"):
         text.field("Start Time", format_local_time(status["startTime"]))
-    text.field("Labels", *pairs(meta.get("labels")))
+    text.field("Labels", *label_lines(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
-    _phase(subject, text)
-    seccomp(text, text, spec)
+    _describe_phase(subject, text)
+    describe_seccomp(text, text, spec)
     text.field("IP", status.get("podIP", ""))
     if status.get("podIPs"):
         addresses = text.section("IPs")
@@ -57,24 +57,26 @@ def pod(subject: Subject, text: Text) -> None:
     if status.get("nominatedNodeName"):
         text.field("NominatedNodeName", status["nominatedNodeName"])
     if spec.get("resources"):
-        resources(text.section("Resources"), spec["resources"])
+        describe_resources(text.section("Resources"), spec["resources"])
     if spec.get("initContainers"):
-        containers(text, "Init Containers", spec["initContainers"], status.get("initContainerStatuses") or (), item)
-    containers(text, "Containers", spec["containers"], status.get("containerStatuses") or (), item)
+        describe_containers(
+            text, "Init Containers", spec["initContainers"], status.get("initContainerStatuses") or (), item
+        )
+    describe_containers(text, "Containers", spec["containers"], status.get("containerStatuses") or (), item)
     if spec.get("ephemeralContainers"):
         found = status.get("ephemeralContainerStatuses") or ()
-        containers(text, "Ephemeral Containers", spec["ephemeralContainers"], found, item)
+        describe_containers(text, "Ephemeral Containers", spec["ephemeralContainers"], found, item)
     conditions = {each["type"]: each["status"] for each in status.get("conditions") or []}
     gates = [gate["conditionType"] for gate in spec.get("readinessGates") or []]
-    _conditions(text, "Readiness Gates", {gate: conditions.get(gate, "<none>") for gate in gates})
-    _conditions(text, "Conditions", conditions)
-    volumes(text, spec.get("volumes") or (), step=2)
+    _describe_conditions(text, "Readiness Gates", {gate: conditions.get(gate, "<none>") for gate in gates})
+    _describe_conditions(text, "Conditions", conditions)
+    describe_volumes(text, spec.get("volumes") or (), step=2)
     text.field("QoS Class", status.get("qosClass") or qos_class(spec))
-    _placement(text, spec)
-    _spread(text, spec)
+    _describe_placement(text, spec)
+    _describe_topology_spread(text, spec)
 
 
-def events_of_missing(session: Session, pod: Object, error: ApiError) -> str:
+def describe_deleted_pod(session: Session, pod: Object, error: ApiError) -> str:
     """What is known about a pod that no longer exists, or "". error: the server's answer to the request for it."""
     if (pod["apiVersion"], pod["kind"]) != ("v1", "Pod"):
         return ""
@@ -87,7 +89,7 @@ def events_of_missing(session: Session, pod: Object, error: ApiError) -> str:
     return str(text)
 
 
-def _phase(subject: Subject, text: Text) -> None:
+def _describe_phase(subject: Subject, text: Text) -> None:
     meta, status = subject.meta, subject.status
     phase = status.get("phase", "")
     if meta.get("deletionTimestamp") and phase not in ("Failed", "Succeeded"):
@@ -100,7 +102,7 @@ def _phase(subject: Subject, text: Text) -> None:
             text.field(name.capitalize(), status[name])
 
 
-def _conditions(text: Text, title: str, found: dict[str, str]) -> None:
+def _describe_conditions(text: Text, title: str, found: dict[str, str]) -> None:
     if found:
         inside = text.section(title)
         inside.row("Type", "Status")
@@ -120,13 +122,13 @@ def controller(meta: Object) -> Object | None:
     return next((owner for owner in meta.get("ownerReferences") or [] if owner.get("controller")), None)
 
 
-def _placement(text: Text, spec: Object) -> None:
-    text.field("Node-Selectors", *pairs(spec.get("nodeSelector")))
+def _describe_placement(text: Text, spec: Object) -> None:
+    text.field("Node-Selectors", *label_lines(spec.get("nodeSelector")))
     found = sorted(spec.get("tolerations") or [], key=lambda each: each.get("key", ""))
-    text.field("Tolerations", *map(_toleration, found))
+    text.field("Tolerations", *map(_format_toleration, found))
 
 
-def _toleration(found: Object) -> str:
+def _format_toleration(found: Object) -> str:
     key, value, effect = found.get("key", ""), found.get("value", ""), found.get("effect", "")
     said = key + (f"={value}" if value else "") + (f":{effect}" if effect else "")
     if found.get("operator") == "Exists" and not value:
@@ -135,7 +137,7 @@ def _toleration(found: Object) -> str:
     return said if seconds is None else f"{said} for {seconds}s"
 
 
-def _spread(text: Text, spec: Object) -> None:
+def _describe_topology_spread(text: Text, spec: Object) -> None:
     found = sorted(spec.get("topologySpreadConstraints") or [], key=lambda each: each["topologyKey"])
     lines = []
     for each in found:
@@ -147,23 +149,23 @@ def _spread(text: Text, spec: Object) -> None:
         text.field("Topology Spread Constraints", *lines)
 
 
-def template(text: Text, found: Object) -> None:
+def describe_pod_template(text: Text, found: Object) -> None:
     """The pod template of a workload."""
     meta, spec = found.get("metadata") or {}, found["spec"]
     inside = text.section("Pod Template")
-    inside.field("Labels", *pairs(meta.get("labels")))
+    inside.field("Labels", *label_lines(meta.get("labels")))
     if meta.get("annotations"):
         inside.field("Annotations", *annotation_lines(meta["annotations"]))
     if spec.get("serviceAccountName"):
         inside.field("Service Account", spec["serviceAccountName"])
     if spec.get("initContainers"):
-        containers(inside, "Init Containers", spec["initContainers"])
-    containers(inside, "Containers", spec["containers"])
-    volumes(inside, spec.get("volumes") or (), step=1)
-    _spread(inside, spec)
+        describe_containers(inside, "Init Containers", spec["initContainers"])
+    describe_containers(inside, "Containers", spec["containers"])
+    describe_volumes(inside, spec.get("volumes") or (), step=1)
+    _describe_topology_spread(inside, spec)
     if spec.get("priorityClassName"):
         inside.field("Priority Class Name", spec["priorityClassName"])
-    _placement(inside, spec)
+    _describe_placement(inside, spec)
 
 
 def phase_counts(subject: Subject, labels: str) -> str:

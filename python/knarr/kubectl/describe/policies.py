@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from knarr.client.errors import NotFound
 from knarr.codec import Quantity
-from knarr.kubectl.describe.network import conditions
+from knarr.kubectl.describe.network import describe_conditions
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import commas, format_labels
+from knarr.kubectl.describe.values import format_labels, join_values
 from knarr.kubectl.session import Object
 from knarr.values import selector_text
 
@@ -28,14 +28,14 @@ _LIMITS = ("Type", "Resource", "Min", "Max", "Default Request", "Default Limit",
 
 
 @describes("", "Namespace", events=None)
-def namespace(subject: Subject, text: Text) -> None:
+def describe_namespace(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     text.field("Status", subject.status.get("phase", ""))
     if subject.status.get("conditions"):
-        conditions(text, subject.status["conditions"])
+        describe_conditions(text, subject.status["conditions"])
     inside = f"/api/v1/namespaces/{subject.name}"
-    for plural, write in (("resourcequotas", _quotas), ("limitranges", _ranges)):
+    for plural, write in (("resourcequotas", _describe_quotas), ("limitranges", _describe_limit_ranges)):
         try:
             found = subject.search(plural, inside)
         except NotFound:  # the server does not serve this resource
@@ -44,7 +44,7 @@ def namespace(subject: Subject, text: Text) -> None:
         write(text, found)
 
 
-def _quotas(text: Text, found: Sequence[Object]) -> None:
+def _describe_quotas(text: Text, found: Sequence[Object]) -> None:
     if not found:
         text.row("No resource quota.")
         return
@@ -52,7 +52,7 @@ def _quotas(text: Text, found: Sequence[Object]) -> None:
     inside = text.inside()
     for quota in sorted(found, key=lambda quota: quota["metadata"]["name"]):
         inside.field("Name", quota["metadata"]["name"])
-        _scopes(inside, quota, "* ")
+        _describe_scopes(inside, quota, "* ")
         inside.row("Resource", "Used", "Hard")
         inside.row("--------", "---", "---")
         status = quota.get("status") or {}
@@ -60,24 +60,24 @@ def _quotas(text: Text, found: Sequence[Object]) -> None:
             inside.row(name, (status.get("used") or {}).get(name, "0"), hard)
 
 
-def _scopes(text: Text, quota: Object, bullet: str) -> None:
+def _describe_scopes(text: Text, quota: Object, bullet: str) -> None:
     scopes = sorted((quota.get("spec") or {}).get("scopes") or [])
     if scopes:
-        text.field("Scopes", commas(scopes))
+        text.field("Scopes", join_values(scopes))
         for scope in scopes:
             if scope in _SCOPES:
                 text.row(bullet + _SCOPES[scope])
 
 
-def _ranges(text: Text, found: Sequence[Object]) -> None:
+def _describe_limit_ranges(text: Text, found: Sequence[Object]) -> None:
     if not found:
         text.row("No LimitRange resource.")
         return
     text.row("Resource Limits")
-    text.inside(1).table(_LIMITS, (row for each in found for row in _rows(each)))
+    text.inside(1).table(_LIMITS, (row for each in found for row in _limit_range_rows(each)))
 
 
-def _rows(limit_range: Object) -> list[tuple[str, ...]]:
+def _limit_range_rows(limit_range: Object) -> list[tuple[str, ...]]:
     """A row for each type and resource that a LimitRange limits."""
     fields = ("min", "max", "defaultRequest", "default", "maxLimitRequestRatio")
     return [
@@ -88,15 +88,15 @@ def _rows(limit_range: Object) -> list[tuple[str, ...]]:
 
 
 @describes("", "LimitRange", events=None)
-def limit_range(subject: Subject, text: Text) -> None:
+def describe_limit_range(subject: Subject, text: Text) -> None:
     write_names(subject, text)
-    text.table(_LIMITS, _rows(subject.item))
+    text.table(_LIMITS, _limit_range_rows(subject.item))
 
 
 @describes("", "ResourceQuota", events=None)
-def quota(subject: Subject, text: Text) -> None:
+def describe_quota(subject: Subject, text: Text) -> None:
     write_names(subject, text)
-    _scopes(text, subject.item, " * ")
+    _describe_scopes(text, subject.item, " * ")
     used = subject.status.get("used") or {}
     hard = sorted((subject.status.get("hard") or {}).items())
     text.table(
@@ -114,7 +114,7 @@ def _format_like_limit(used: str, hard: str) -> str:
 
 
 @describes("policy", "PodDisruptionBudget")
-def disruption_budget(subject: Subject, text: Text) -> None:
+def describe_disruption_budget(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     write_names(subject, text)
     if "minAvailable" in spec:
@@ -131,7 +131,7 @@ def disruption_budget(subject: Subject, text: Text) -> None:
 
 
 @describes("scheduling.k8s.io", "PriorityClass")
-def priority_class(subject: Subject, text: Text) -> None:
+def describe_priority_class(subject: Subject, text: Text) -> None:
     item = subject.item
     text.field("Name", subject.name)
     text.field("Value", item["value"])

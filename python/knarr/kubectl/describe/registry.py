@@ -13,7 +13,7 @@ Write = Callable[[Subject, Text], None]
 Events = Callable[[Subject], list[Object]]
 
 
-class Description(NamedTuple):
+class Describer(NamedTuple):
     """How to describe a kind."""
 
     write: Write  # writes everything but the events
@@ -22,7 +22,7 @@ class Description(NamedTuple):
 
 
 #: By API group and kind.
-KINDS: Final[dict[tuple[str, str], Description]] = {}
+KINDS: Final[dict[tuple[str, str], Describer]] = {}
 
 
 def describes(
@@ -31,7 +31,7 @@ def describes(
     """Marks the function that describes a kind."""
 
     def mark(write: Write) -> Write:
-        KINDS[group, kind] = Description(write, versions, events)
+        KINDS[group, kind] = Describer(write, versions, events)
         return write
 
     return mark

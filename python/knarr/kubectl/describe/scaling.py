@@ -6,16 +6,16 @@ from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, format_local_time, pairs
+from knarr.kubectl.describe.values import annotation_lines, format_local_time, label_lines
 from knarr.kubectl.session import Object
 
 
 @describes("autoscaling", "HorizontalPodAutoscaler", versions=("v2",))
-def autoscaler(subject: Subject, text: Text) -> None:
+def describe_autoscaler(subject: Subject, text: Text) -> None:
     meta, spec, status = subject.meta, subject.spec, subject.status
     text.field("Name", meta["name"])
     text.field("Namespace", meta["namespace"])
-    text.field("Labels", *pairs(meta.get("labels")))
+    text.field("Labels", *label_lines(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
     text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     scaled = spec["scaleTargetRef"]
@@ -23,13 +23,13 @@ def autoscaler(subject: Subject, text: Text) -> None:
     text.field("Metrics", "( current / target )")
     current = status.get("currentMetrics") or []
     for at, metric in enumerate(spec.get("metrics") or []):
-        _metric(text.inside(), metric, current[at] if at < len(current) else {})
+        _describe_metric(text.inside(), metric, current[at] if at < len(current) else {})
     text.field("Min replicas", spec.get("minReplicas", "<unset>"))
     text.field("Max replicas", spec["maxReplicas"])
     if spec.get("behavior"):
         inside = text.section("Behavior")
-        _behavior(inside, "Scale Up", spec["behavior"].get("scaleUp"))
-        _behavior(inside, "Scale Down", spec["behavior"].get("scaleDown"))
+        _describe_behavior(inside, "Scale Up", spec["behavior"].get("scaleUp"))
+        _describe_behavior(inside, "Scale Down", spec["behavior"].get("scaleDown"))
     numbers = f"{status.get('currentReplicas', 0)} current / {status.get('desiredReplicas', 0)} desired"
     text.field(f"{scaled['kind']} pods", numbers)
     if status.get("conditions"):
@@ -40,7 +40,7 @@ def autoscaler(subject: Subject, text: Text) -> None:
         text.section("Conditions").table(("Type", "Status", "Reason", "Message"), rows)
 
 
-def _metric(text: Text, metric: Object, measured: Object) -> None:
+def _describe_metric(text: Text, metric: Object, measured: Object) -> None:
     """Describe one metric. measured: the entry of the status for the same metric, or {}."""
     kind = metric["type"]
     field = kind[:1].lower() + kind[1:]
@@ -68,7 +68,7 @@ def _metric(text: Text, metric: Object, measured: Object) -> None:
     text.field(name, f"{now.get(value, '<unknown>')} / {target.get(value, '0')}")
 
 
-def _behavior(text: Text, title: str, rules: Object | None) -> None:
+def _describe_behavior(text: Text, title: str, rules: Object | None) -> None:
     if rules is None:
         return
     inside = text.section(title)

@@ -11,15 +11,15 @@ from knarr.kubectl.describe.text import Text
 _TOKEN = "kubernetes.io/service-account-token"
 
 
-def _head(subject: Subject, text: Text) -> None:
+def _write_header(subject: Subject, text: Text) -> None:
     write_names(subject, text)
     write_labels(subject, text)
     text.row()
 
 
 @describes("", "ConfigMap")
-def config_map(subject: Subject, text: Text) -> None:
-    _head(subject, text)
+def describe_config_map(subject: Subject, text: Text) -> None:
+    _write_header(subject, text)
     text.row("Data")
     text.row("====")
     for name, value in sorted((subject.item.get("data") or {}).items()):
@@ -36,10 +36,10 @@ def config_map(subject: Subject, text: Text) -> None:
 
 
 @describes("", "Secret", events=None)
-def secret(subject: Subject, text: Text) -> None:
+def describe_secret(subject: Subject, text: Text) -> None:
     """Describe a Secret. Only a ServiceAccount token's value is shown, because users rely on reading it here."""
     kind = subject.item.get("type", "")
-    _head(subject, text)
+    _write_header(subject, text)
     text.field("Type", kind)
     text.row()
     text.row("Data")

@@ -5,36 +5,49 @@ from __future__ import annotations
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_labels
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, format_bool, format_labels, format_local_time, pairs
-from knarr.kubectl.describe.volumes import claim, modes, phase, source, storage_class
+from knarr.kubectl.describe.values import (
+    annotation_lines,
+    format_bool,
+    format_labels,
+    format_local_time,
+    join_values,
+    label_lines,
+)
+from knarr.kubectl.describe.volumes import (
+    describe_volume_source,
+    format_access_modes,
+    format_phase,
+    storage_class,
+    write_claim_fields,
+)
 from knarr.kubectl.session import Object
 
 _DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
 
 
 @describes("", "PersistentVolume")
-def volume(subject: Subject, text: Text) -> None:
+def describe_persistent_volume(subject: Subject, text: Text) -> None:
     meta, spec = subject.meta, subject.spec
     text.field("Name", subject.name)
-    text.field("Labels", *pairs(meta.get("labels")))
+    text.field("Labels", *label_lines(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
     text.field("Finalizers", meta.get("finalizers") or [])
     text.field("StorageClass", storage_class(subject.item))
-    text.field("Status", phase(subject.item))
+    text.field("Status", format_phase(subject.item))
     bound = spec.get("claimRef")
     text.field("Claim", f"{bound.get('namespace', '')}/{bound.get('name', '')}" if bound else "")
     text.field("Reclaim Policy", spec.get("persistentVolumeReclaimPolicy", ""))
-    text.field("Access Modes", modes(spec.get("accessModes")))
+    text.field("Access Modes", format_access_modes(spec.get("accessModes")))
     if spec.get("volumeMode"):
         text.field("VolumeMode", spec["volumeMode"])
     text.field("Capacity", (spec.get("capacity") or {}).get("storage", "0"))
-    _affinity(text, spec)
+    _describe_node_affinity(text, spec)
     text.field("Message", subject.status.get("message", ""))
     text.row("Source:")
-    source(text.inside(4), spec, persistent=True)
+    describe_volume_source(text.inside(4), spec, persistent=True)
 
 
-def _affinity(text: Text, spec: Object) -> None:
+def _describe_node_affinity(text: Text, spec: Object) -> None:
     required = (spec.get("nodeAffinity") or {}).get("required")
     if not required:
         text.field("Node Affinity")
@@ -44,16 +57,17 @@ def _affinity(text: Text, spec: Object) -> None:
     text.inside().field("Required Terms", "" if terms else "<none>")
     for at, term in enumerate(terms or []):
         found = (
-            f"{each['key']} {each['operator'].lower()}" + (f" [{commas(each['values'])}]" if each.get("values") else "")
+            f"{each['key']} {each['operator'].lower()}"
+            + (f" [{join_values(each['values'])}]" if each.get("values") else "")
             for each in term.get("matchExpressions") or []
         )
         text.inside(4).field(f"Term {at}", *found)
 
 
 @describes("", "PersistentVolumeClaim")
-def volume_claim(subject: Subject, text: Text) -> None:
-    claim(text, subject.item)
-    text.field("Used By", *sorted(_users(subject)))
+def describe_volume_claim(subject: Subject, text: Text) -> None:
+    write_claim_fields(text, subject.item)
+    text.field("Used By", *sorted(_pods_using_claim(subject)))
     if subject.status.get("conditions"):
         head = ("Type", "Status", "LastProbeTime", "LastTransitionTime", "Reason", "Message")
         inside = text.section("Conditions")
@@ -65,7 +79,7 @@ def volume_claim(subject: Subject, text: Text) -> None:
             inside.row(f"{each['type']} ", f"{each['status']} ", *times, *about)
 
 
-def _users(subject: Subject) -> list[str]:
+def _pods_using_claim(subject: Subject) -> list[str]:
     """The pods that mount the claim, and the one that it was made for."""
     owners = {owner["uid"] for owner in subject.meta.get("ownerReferences") or [] if owner["kind"] == "Pod"}
     return [
@@ -80,7 +94,7 @@ def _users(subject: Subject) -> list[str]:
 
 
 @describes("storage.k8s.io", "StorageClass")
-def class_(subject: Subject, text: Text) -> None:
+def describe_storage_class(subject: Subject, text: Text) -> None:
     item, found = subject.item, subject.meta.get("annotations") or {}
     text.field("Name", subject.name)
     text.field("IsDefaultClass", "Yes" if any(found.get(name) == "true" for name in _DEFAULT) else "No")
@@ -102,11 +116,11 @@ def class_(subject: Subject, text: Text) -> None:
         text.field("AllowedTopologies", "")
         for at, term in enumerate(item["allowedTopologies"]):
             chosen = term.get("matchLabelExpressions") or []
-            text.inside().field(f"Term {at}", *(f"{each['key']} in [{commas(each['values'])}]" for each in chosen))
+            text.inside().field(f"Term {at}", *(f"{each['key']} in [{join_values(each['values'])}]" for each in chosen))
 
 
 @describes("storage.k8s.io", "VolumeAttributesClass")
-def attributes_class(subject: Subject, text: Text) -> None:
+def describe_attributes_class(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     text.field("Annotations", format_labels(subject.meta.get("annotations")))
     text.field("DriverName", subject.item["driverName"])
@@ -114,7 +128,7 @@ def attributes_class(subject: Subject, text: Text) -> None:
 
 
 @describes("storage.k8s.io", "CSINode")
-def csi_node(subject: Subject, text: Text) -> None:
+def describe_csi_node(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))

@@ -8,7 +8,7 @@ from typing import Any
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, pairs
+from knarr.kubectl.describe.values import age, annotation_lines, label_lines
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object, Session
 
@@ -81,7 +81,7 @@ def write_names(subject: Subject, text: Text) -> None:
 
 
 def write_labels(subject: Subject, text: Text) -> None:
-    text.field("Labels", *pairs(subject.meta.get("labels")))
+    text.field("Labels", *label_lines(subject.meta.get("labels")))
     text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 

@@ -41,14 +41,14 @@ def age(time: str | None) -> str:
 # ---- labels ----
 
 
-def pairs(labels: Mapping[str, str] | None) -> list[str]:
+def label_lines(labels: Mapping[str, str] | None) -> list[str]:
     """Format each label as `key=value`, sorted by key."""
     return [f"{key}={value}" for key, value in sorted((labels or {}).items())]
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:
     """Format labels as `a=b,c=d`, or `<none>`."""
-    return ",".join(pairs(labels)) or "<none>"
+    return ",".join(label_lines(labels)) or "<none>"
 
 
 def annotation_lines(found: Mapping[str, str] | None) -> Iterator[str]:
@@ -69,5 +69,5 @@ def shorten(text: str, width: int = _ANNOTATION_WIDTH) -> str:
     return text[:width] + "..." if len(text) > width else text
 
 
-def commas(values: Sequence[Any] | None, between: str = ", ") -> str:
+def join_values(values: Sequence[Any] | None, between: str = ", ") -> str:
     return between.join(map(str, values or ()))

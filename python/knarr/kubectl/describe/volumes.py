@@ -7,7 +7,7 @@ from typing import Final
 
 from knarr.codec import Quantity
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, commas, pairs, shorten
+from knarr.kubectl.describe.values import age, annotation_lines, join_values, label_lines, shorten
 from knarr.kubectl.session import Object
 
 _NFS: Final = {"Server": "server", "Path": "path", "ReadOnly": "readOnly"}
@@ -194,7 +194,7 @@ _MISSING: Final[dict[str, object]] = {
 }
 
 
-def volumes(text: Text, found: Sequence[Object], step: int) -> None:
+def describe_volumes(text: Text, found: Sequence[Object], step: int) -> None:
     """The volumes of a pod. step: the indentation of the names, and that of their details from there."""
     if not found:
         text.field("Volumes")
@@ -202,10 +202,10 @@ def volumes(text: Text, found: Sequence[Object], step: int) -> None:
     text.row("Volumes:")
     for volume in found:
         text.inside(step).row(f"{volume['name']}:")
-        source(text.inside(2 * step), volume)
+        describe_volume_source(text.inside(2 * step), volume)
 
 
-def source(text: Text, volume: Object, *, persistent: bool = False) -> None:
+def describe_volume_source(text: Text, volume: Object, *, persistent: bool = False) -> None:
     """Describe a volume source. persistent: it belongs to a PersistentVolume."""
     for name, write in _SPECIAL.items():
         if name in volume:
@@ -214,7 +214,7 @@ def source(text: Text, volume: Object, *, persistent: bool = False) -> None:
     if kind is None:
         return text.row("<unknown>")
     about, fields = _TYPES[kind]
-    found = volume[kind] | {"secretRef": _reference(volume[kind].get("secretRef"), persistent)}
+    found = volume[kind] | {"secretRef": _format_secret_reference(volume[kind].get("secretRef"), persistent)}
     if persistent and kind in _PERSISTENT:
         fields = _PERSISTENT[kind]
         if kind == "scaleIO":
@@ -226,7 +226,7 @@ def source(text: Text, volume: Object, *, persistent: bool = False) -> None:
         text.row(title if title == "ISCSIInterface" else f"{title}:", value)  # kubectl lacks its colon, too
 
 
-def _reference(secret: Object | None, persistent: bool) -> str:
+def _format_secret_reference(secret: Object | None, persistent: bool) -> str:
     """Format a Secret reference as a Go value, as kubectl does."""
     if secret is None:
         return "nil"
@@ -238,14 +238,14 @@ def _reference(secret: Object | None, persistent: bool) -> str:
 # ---- volume types with custom output ----
 
 
-def _empty_dir(text: Text, volume: Object) -> None:
+def _describe_empty_dir(text: Text, volume: Object) -> None:
     limit = volume.get("sizeLimit")
     text.field("Type", "EmptyDir (a temporary directory that shares a pod's lifetime)")
     text.field("Medium", volume.get("medium", ""))
     text.field("SizeLimit", limit if limit and Quantity(limit) > 0 else "<unset>")
 
 
-def _projected(text: Text, volume: Object) -> None:
+def _describe_projected(text: Text, volume: Object) -> None:
     text.field("Type", "Projected (a volume that contains injected data from multiple sources)")
     for each in volume.get("sources") or []:
         match each:
@@ -261,7 +261,7 @@ def _projected(text: Text, volume: Object) -> None:
                 text.field("TokenExpirationSeconds", found.get("expirationSeconds", 0))
 
 
-def _downward(text: Text, volume: Object) -> None:
+def _describe_downward_api(text: Text, volume: Object) -> None:
     text.field("Type", "DownwardAPI (a volume populated by information about the pod)")
     items = text.section("Items")
     for item in volume.get("items") or []:
@@ -271,15 +271,15 @@ def _downward(text: Text, volume: Object) -> None:
             items.row(f"{item['resourceFieldRef']['resource']} -> {item['path']}")
 
 
-def _fibre_channel(text: Text, volume: Object) -> None:
+def _describe_fibre_channel(text: Text, volume: Object) -> None:
     text.field("Type", "FC (a Fibre Channel disk)")
-    text.field("TargetWWNs", commas(volume.get("targetWWNs")))
+    text.field("TargetWWNs", join_values(volume.get("targetWWNs")))
     text.field("LUN", volume.get("lun", "<none>"))
     text.field("FSType", volume.get("fsType", ""))
     text.field("ReadOnly", volume.get("readOnly", False))
 
 
-def _csi(text: Text, volume: Object) -> None:
+def _describe_csi(text: Text, volume: Object) -> None:
     text.field("Type", "CSI (a Container Storage Interface (CSI) volume source)")
     text.field("Driver", volume["driver"])
     text.field("FSType", volume.get("fsType", ""))
@@ -287,26 +287,26 @@ def _csi(text: Text, volume: Object) -> None:
         text.field("VolumeHandle", volume["volumeHandle"])
     text.field("ReadOnly", volume.get("readOnly", False))
     # kubectl indents the values, too, except the first <none>
-    attributes = [f"    {shorten(pair)}" for pair in pairs(volume.get("volumeAttributes"))]
+    attributes = [f"    {shorten(pair)}" for pair in label_lines(volume.get("volumeAttributes"))]
     text.field("VolumeAttributes", *attributes)
 
 
-def _ephemeral(text: Text, volume: Object) -> None:
+def _describe_ephemeral(text: Text, volume: Object) -> None:
     text.field(
         "Type", "EphemeralVolume (an inline specification for a volume that gets created and deleted with the pod)"
     )
     template = volume.get("volumeClaimTemplate")
     if template:
-        claim(text, template, template=True)
+        write_claim_fields(text, template, template=True)
 
 
 _SPECIAL: Final[Mapping[str, Callable[[Text, Object], None]]] = {
-    "emptyDir": _empty_dir,
-    "projected": _projected,
-    "downwardAPI": _downward,
-    "fc": _fibre_channel,
-    "csi": _csi,
-    "ephemeral": _ephemeral,
+    "emptyDir": _describe_empty_dir,
+    "projected": _describe_projected,
+    "downwardAPI": _describe_downward_api,
+    "fc": _describe_fibre_channel,
+    "csi": _describe_csi,
+    "ephemeral": _describe_ephemeral,
 }
 
 
@@ -315,7 +315,7 @@ _SPECIAL: Final[Mapping[str, Callable[[Text, Object], None]]] = {
 _MODES: Final = {"ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX", "ReadWriteOncePod": "RWOP"}
 
 
-def modes(found: Sequence[str] | None) -> str:
+def format_access_modes(found: Sequence[str] | None) -> str:
     """Abbreviate access modes: `RWO,ROX`."""
     return ",".join(short for name, short in _MODES.items() if name in (found or ()))
 
@@ -327,7 +327,7 @@ def storage_class(volume: Object) -> str:
     return volume["spec"].get("storageClassName", "") if found is None else found
 
 
-def claim(text: Text, found: Object, *, template: bool = False) -> None:
+def write_claim_fields(text: Text, found: Object, *, template: bool = False) -> None:
     """A PersistentVolumeClaim, or the template of one, which has neither a name nor a status."""
     meta, spec, status = found.get("metadata") or {}, found["spec"], found.get("status") or {}
     indent = "    " if template else ""  # of labels and annotations: kubectl indents them twice
@@ -336,9 +336,9 @@ def claim(text: Text, found: Object, *, template: bool = False) -> None:
         text.field("Namespace", meta["namespace"])
     text.field("StorageClass", storage_class(found))
     if not template:
-        text.field("Status", phase(found))
+        text.field("Status", format_phase(found))
     text.field("Volume", spec.get("volumeName", ""))
-    text.field("Labels", *(f"{indent}{pair}" for pair in pairs(meta.get("labels")) or ["<none>"]))
+    text.field("Labels", *(f"{indent}{pair}" for pair in label_lines(meta.get("labels")) or ["<none>"]))
     text.field(
         "Annotations", *(f"{indent}{line}" for line in list(annotation_lines(meta.get("annotations"))) or ["<none>"])
     )
@@ -346,7 +346,7 @@ def claim(text: Text, found: Object, *, template: bool = False) -> None:
         text.field("Finalizers", meta.get("finalizers") or [])
     bound = bool(spec.get("volumeName"))
     text.field("Capacity", (status.get("capacity") or {}).get("storage", "0") if bound else "")
-    text.field("Access Modes", modes(status.get("accessModes")) if bound else "")
+    text.field("Access Modes", format_access_modes(status.get("accessModes")) if bound else "")
     if spec.get("volumeMode"):
         text.field("VolumeMode", spec["volumeMode"])
     origin = spec.get("dataSource")
@@ -358,7 +358,7 @@ def claim(text: Text, found: Object, *, template: bool = False) -> None:
         inside.field("Name", origin["name"])
 
 
-def phase(volume: Object) -> str:
+def format_phase(volume: Object) -> str:
     """The phase of a PersistentVolume or claim."""
     deleted = volume["metadata"].get("deletionTimestamp")
     if deleted:

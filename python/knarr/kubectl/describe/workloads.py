@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.describe.pods import controller, phase_counts, template, write_controlled_by
+from knarr.kubectl.describe.pods import controller, describe_pod_template, phase_counts, write_controlled_by
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import (
-    commas,
     duration,
     format_bool,
     format_labels,
     format_local_time,
-    pairs,
+    join_values,
+    label_lines,
     parse_timestamp,
 )
 from knarr.kubectl.describe.volumes import storage_class
@@ -26,7 +26,7 @@ _HASH = "pod-template-hash"
 _INDEXES_WIDTH = 50
 
 
-def _conditions(subject: Subject, text: Text) -> None:
+def _describe_conditions(subject: Subject, text: Text) -> None:
     found = subject.status.get("conditions")
     if found:
         rows = ((f"{each['type']} ", each["status"], each.get("reason", "")) for each in found)
@@ -34,19 +34,19 @@ def _conditions(subject: Subject, text: Text) -> None:
 
 
 @describes("", "ReplicationController")
-def replication_controller(subject: Subject, text: Text) -> None:
+def describe_replication_controller(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, subject.spec.get("selector") or {}
     write_names(subject, text)
     text.field("Selector", format_labels(chosen))
     write_labels(subject, text)
     text.field("Replicas", f"{subject.status.get('replicas', 0)} current / {spec.get('replicas', 0)} desired")
-    text.field("Pods Status", phase_counts(subject, ",".join(pairs(chosen))))
-    template(text, spec["template"])
-    _conditions(subject, text)
+    text.field("Pods Status", phase_counts(subject, ",".join(label_lines(chosen))))
+    describe_pod_template(text, spec["template"])
+    _describe_conditions(subject, text)
 
 
 @describes("apps", "ReplicaSet")
-def replica_set(subject: Subject, text: Text) -> None:
+def describe_replica_set(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, selector_text(subject.spec["selector"])
     write_names(subject, text)
     text.field("Selector", chosen or "<none>")
@@ -57,12 +57,12 @@ def replica_set(subject: Subject, text: Text) -> None:
         text.field("Pods Status", phase_counts(subject, chosen))
     except ApiError as error:
         text.field("Pods Status", f"error in fetching pods: {error.message}")
-    template(text, spec["template"])
-    _conditions(subject, text)
+    describe_pod_template(text, spec["template"])
+    _describe_conditions(subject, text)
 
 
 @describes("apps", "Deployment")
-def deployment(subject: Subject, text: Text) -> None:
+def describe_deployment(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     write_names(subject, text)
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
@@ -78,8 +78,8 @@ def deployment(subject: Subject, text: Text) -> None:
         rolling = strategy["rollingUpdate"]
         limits = f"{rolling.get('maxUnavailable')} max unavailable, {rolling.get('maxSurge')} max surge"
         text.field("RollingUpdateStrategy", limits)
-    template(text, spec["template"])
-    _conditions(subject, text)
+    describe_pod_template(text, spec["template"])
+    _describe_conditions(subject, text)
     new, old = _replica_sets(subject)
     if new or old:
         text.field("OldReplicaSets", _format_replica_sets(old))
@@ -119,7 +119,7 @@ def _replicas(part: Object | None) -> int:
 
 
 @describes("apps", "StatefulSet")
-def stateful_set(subject: Subject, text: Text) -> None:
+def describe_stateful_set(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, selector_text(subject.spec["selector"])
     write_names(subject, text)
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
@@ -134,11 +134,11 @@ def stateful_set(subject: Subject, text: Text) -> None:
         if "maxUnavailable" in rolling:
             text.inside().field("MaxUnavailable", rolling["maxUnavailable"])
     text.field("Pods Status", phase_counts(subject, chosen))
-    template(text, spec["template"])
-    _claims(text, spec.get("volumeClaimTemplates") or [])
+    describe_pod_template(text, spec["template"])
+    _describe_claim_templates(text, spec.get("volumeClaimTemplates") or [])
 
 
-def _claims(text: Text, templates: list[Object]) -> None:
+def _describe_claim_templates(text: Text, templates: list[Object]) -> None:
     if not templates:
         text.field("Volume Claims")
         return
@@ -148,14 +148,14 @@ def _claims(text: Text, templates: list[Object]) -> None:
         wanted = (spec.get("resources") or {}).get("requests") or {}
         inside.field("Name", meta["name"])
         inside.field("StorageClass", storage_class(claim))
-        inside.field("Labels", *pairs(meta.get("labels")))
-        inside.field("Annotations", *pairs(meta.get("annotations")))
+        inside.field("Labels", *label_lines(meta.get("labels")))
+        inside.field("Annotations", *label_lines(meta.get("annotations")))
         inside.field("Capacity", wanted.get("storage", "<default>"))
         inside.field("Access Modes", spec.get("accessModes") or [])
 
 
 @describes("apps", "DaemonSet")
-def daemon_set(subject: Subject, text: Text) -> None:
+def describe_daemon_set(subject: Subject, text: Text) -> None:
     spec, status, chosen = subject.spec, subject.status, selector_text(subject.spec["selector"])
     write_names(subject, text)
     text.field("Selector", chosen)
@@ -167,20 +167,20 @@ def daemon_set(subject: Subject, text: Text) -> None:
     text.row(f"Number of Nodes Scheduled with Available Pods: {status.get('numberAvailable', 0)}")
     text.row(f"Number of Nodes Misscheduled: {status.get('numberMisscheduled', 0)}")
     text.field("Pods Status", phase_counts(subject, chosen))
-    template(text, spec["template"])
+    describe_pod_template(text, spec["template"])
 
 
 @describes("batch", "Job")
-def job(subject: Subject, text: Text) -> None:
+def describe_job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     write_names(subject, text)
     text.field("Selector", selector_text(spec.get("selector")))
     write_labels(subject, text)
     write_controlled_by(text, subject.meta)
-    _optional_fields(text, spec, {"Parallelism": "parallelism"})
+    _write_optional_fields(text, spec, {"Parallelism": "parallelism"})
     text.field("Completions", spec.get("completions", "<unset>"))
     more = {"Completion Mode": "completionMode", "Suspend": "suspend", "Backoff Limit": "backoffLimit"}
-    _optional_fields(text, spec, more | {"TTL Seconds After Finished": "ttlSecondsAfterFinished"})
+    _write_optional_fields(text, spec, more | {"TTL Seconds After Finished": "ttlSecondsAfterFinished"})
     start, end = status.get("startTime"), status.get("completionTime")
     if start:
         text.field("Start Time", format_local_time(start))
@@ -194,25 +194,25 @@ def job(subject: Subject, text: Text) -> None:
     ended = f"{status.get('succeeded', 0)} Succeeded / {status.get('failed', 0)} Failed"
     text.field("Pods Statuses", f"{status.get('active', 0)} Active{ready} / {ended}")
     if spec.get("completionMode") == "Indexed":
-        text.field("Completed Indexes", _indexes(status.get("completedIndexes", "")))
-    template(text, spec["template"])
+        text.field("Completed Indexes", _truncate_indexes(status.get("completedIndexes", "")))
+    describe_pod_template(text, spec["template"])
 
 
-def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
+def _write_optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
     """Write those of the fields that are set."""
     for title, field in fields.items():
         if field in spec:
             text.field(title, spec[field])
 
 
-def _indexes(found: str) -> str:
+def _truncate_indexes(found: str) -> str:
     """Truncate a long list of indexes after a comma: `1,3-5,7,...`."""
     cut = found.find(",", _INDEXES_WIDTH)
     return f"{found[: cut + 1]}..." if cut >= 0 else found or "<none>"
 
 
 @describes("batch", "CronJob")
-def cron_job(subject: Subject, text: Text) -> None:
+def describe_cron_job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     write_names(subject, text)
     write_labels(subject, text)
@@ -221,18 +221,18 @@ def cron_job(subject: Subject, text: Text) -> None:
     text.field("Suspend", format_bool(spec.get("suspend")))
     text.field("Successful Job History Limit", spec.get("successfulJobsHistoryLimit", "<unset>"))
     text.field("Failed Job History Limit", spec.get("failedJobsHistoryLimit", "<unset>"))
-    text.field("Starting Deadline Seconds", _seconds(spec.get("startingDeadlineSeconds")))
+    text.field("Starting Deadline Seconds", _format_seconds(spec.get("startingDeadlineSeconds")))
     made = spec["jobTemplate"]["spec"]
     text.field("Selector", selector_text(made["selector"]) if made.get("selector") else "<unset>")
     text.field("Parallelism", made.get("parallelism", "<unset>"))
     text.field("Completions", made.get("completions", "<unset>"))
     if "activeDeadlineSeconds" in made:
-        text.field("Active Deadline Seconds", _seconds(made["activeDeadlineSeconds"]))
-    template(text, made["template"])
+        text.field("Active Deadline Seconds", _format_seconds(made["activeDeadlineSeconds"]))
+    describe_pod_template(text, made["template"])
     last = status.get("lastScheduleTime")
     text.field("Last Schedule Time", format_local_time(last) if last else "<unset>")
-    text.field("Active Jobs", commas([each["name"] for each in status.get("active") or []]) or "<none>")
+    text.field("Active Jobs", join_values([each["name"] for each in status.get("active") or []]) or "<none>")
 
 
-def _seconds(value: Any) -> str:
+def _format_seconds(value: Any) -> str:
     return "<unset>" if value is None else f"{value}s"

@@ -33,11 +33,13 @@ class V2Explainer:
         if schema is None:
             raise CommandError(f'couldn\'t find resource for "{group}/{version}, Kind={kind}"')
         for name in path:
-            schema = self._field(schema, name)
-        return f"KIND:     {kind}\nVERSION:  {f'{group}/' if group else ''}{version}\n\n" + self._model(schema, path)
+            schema = self._field_schema(schema, name)
+        return f"KIND:     {kind}\nVERSION:  {f'{group}/' if group else ''}{version}\n\n" + self._format_model(
+            schema, path
+        )
 
-    def _field(self, schema: Object, name: str) -> Object:
-        *_, inner = self._chain(schema)
+    def _field_schema(self, schema: Object, name: str) -> Object:
+        *_, inner = self._schema_chain(schema)
         if "properties" not in inner:
             return inner
         if name not in inner["properties"]:
@@ -45,7 +47,7 @@ class V2Explainer:
         field: Object = inner["properties"][name]
         return field
 
-    def _chain(self, schema: Object) -> Iterator[Object]:
+    def _schema_chain(self, schema: Object) -> Iterator[Object]:
         """The schema, and those that it leads to: of a reference, of a list's items, of a map's values."""
         while True:
             yield schema
@@ -57,9 +59,9 @@ class V2Explainer:
             else:
                 return
 
-    def _type(self, schema: Object) -> str:
+    def _type_name(self, schema: Object) -> str:
         name = ""
-        for each in self._chain(schema):
+        for each in self._schema_chain(schema):
             if each.get("type") == "array":
                 name += "[]"
             elif each.get("type") == "object" and "properties" not in each:
@@ -70,28 +72,30 @@ class V2Explainer:
                 name += each.get("type") or ""
         return name
 
-    def _model(self, schema: Object, path: Sequence[str]) -> str:
-        chain = list(self._chain(schema))
+    def _format_model(self, schema: Object, path: Sequence[str]) -> str:
+        chain = list(self._schema_chain(schema))
         has_fields = "properties" in chain[-1]
         said = ""
         if path and (has_fields or chain[-1].get("type")):
-            said = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type(schema)}>\n\n"
+            said = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type_name(schema)}>\n\n"
         abouts = [each.get("description") or "" for each in chain]
         parts = [("\n" if at else "") + _indent(about, _DESCRIPTION_INDENT) for at, about in enumerate(abouts) if about]
         said += "DESCRIPTION:\n" + ("".join(parts) or _indent("<empty>", _DESCRIPTION_INDENT))
-        return said + ("\nFIELDS:\n" + self._fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
+        return said + ("\nFIELDS:\n" + self._format_fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
-    def _fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
+    def _format_fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
         """List a schema's fields. known: the enclosing schemas, to stop recursion."""
         said = ""
         properties = schema.get("properties") or {}
         for name in sorted(properties):
             field = properties[name]
-            said += f"{' ' * indent}{name}\t<{self._type(field)}>"
+            said += f"{' ' * indent}{name}\t<{self._type_name(field)}>"
             if self._recursive:
-                *_, inner = self._chain(field)
+                *_, inner = self._schema_chain(field)
                 said += "\n" + (
-                    "" if id(inner) in known else self._fields(inner, indent + _FIELD_INDENT, (*known, id(inner)))
+                    ""
+                    if id(inner) in known
+                    else self._format_fields(inner, indent + _FIELD_INDENT, (*known, id(inner)))
                 )
             else:
                 said += " -required-\n" if name in schema.get("required", ()) else "\n"

@@ -19,7 +19,7 @@ _WIDTH: Final = 80
 _ENUM_MAX: Final = 4  # values that a list of fields shows
 
 
-def find(document: Object, group: str, version: str, kind: str) -> Object | None:
+def find_kind_schema(document: Object, group: str, version: str, kind: str) -> Object | None:
     """The schema of a kind."""
     wanted = {"group": group, "version": version, "kind": kind}
     schemas = document["components"]["schemas"]
@@ -38,14 +38,14 @@ class Explainer:
         """The explanation of the field at a path, or "" if there is no such field."""
         name, resolved = self._resolve(schema)
         if not path:
-            fields = self._fields(schema, 1)
+            fields = self._format_fields(schema, 1)
             about = _indent(wrap(self._description(schema) or "<empty>", _WIDTH - 4), 4)
             return f"DESCRIPTION:\n{about}\n" + (f"FIELDS:\n{fields}" if fields else "")
         if name in known:
             return ""
         field = (resolved.get("properties") or {}).get(path[0])
         if field is not None:
-            head = f"FIELD: {path[0]} <{self._type(field)}>\n{_values(field)}\n\n" if len(path) == 1 else ""
+            head = f"FIELD: {path[0]} <{self._type_name(field)}>\n{_format_enum(field)}\n\n" if len(path) == 1 else ""
             rest = self.text(field, path[1:])
             return head + rest if rest else ""
         known |= {name} if name else set()
@@ -62,7 +62,7 @@ class Explainer:
             found = found.get(part) or {}
         return name, found if name and found else schema
 
-    def _parts(self, resolved: Object) -> Iterator[Object]:
+    def _subschemas(self, resolved: Object) -> Iterator[Object]:
         yield from resolved.get("allOf") or []
         for field in ("items", "additionalProperties"):
             if isinstance(resolved.get(field), dict):
@@ -71,9 +71,9 @@ class Explainer:
     def _description(self, schema: Object) -> str:
         _, resolved = self._resolve(schema)
         own = resolved.get("description")
-        return (f"{own}\n" if own else "") + "".join(map(self._description, self._parts(resolved)))
+        return (f"{own}\n" if own else "") + "".join(map(self._description, self._subschemas(resolved)))
 
-    def _fields(self, schema: Object, level: int, known: frozenset[str] = frozenset()) -> str:
+    def _format_fields(self, schema: Object, level: int, known: frozenset[str] = frozenset()) -> str:
         name, resolved = self._resolve(schema)
         if name in known:
             return ""
@@ -81,15 +81,15 @@ class Explainer:
         properties = resolved.get("properties") or {}
         said = ""
         for field in sorted(properties):
-            said += self._field(field, properties[field], level, required=field in resolved.get("required", ()))
+            said += self._format_field(field, properties[field], level, required=field in resolved.get("required", ()))
             if self._recursive:
-                said += self._fields(properties[field], level + 1, known)
-        return said + "".join(self._fields(part, level, known) for part in self._parts(resolved))
+                said += self._format_fields(properties[field], level + 1, known)
+        return said + "".join(self._format_fields(part, level, known) for part in self._subschemas(resolved))
 
-    def _field(self, name: str, schema: Object, level: int, *, required: bool) -> str:
+    def _format_field(self, name: str, schema: Object, level: int, *, required: bool) -> str:
         indent = "  " * level
-        said = f"{indent}{name}\t<{self._type(schema)}>{' -required-' if required else ''}"
-        values = [_value(value) for value in schema.get("enum") or []]
+        said = f"{indent}{name}\t<{self._type_name(schema)}>{' -required-' if required else ''}"
+        values = [_format_enum_value(value) for value in schema.get("enum") or []]
         if values:
             said += f"\n{indent}enum: {', '.join(values[:_ENUM_MAX])}{', ....' if len(values) > _ENUM_MAX else ''}"
         if self._recursive:
@@ -97,15 +97,15 @@ class Explainer:
         about = wrap(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
         return f"{said}\n{_indent(about, len(indent) + 2)}\n\n"
 
-    def _type(self, schema: Object) -> str:
+    def _type_name(self, schema: Object) -> str:
         """The type's name, such as `string`, `[]Container` or `map[string]string`."""
         if schema.get("items"):
-            return f"[]{self._type(schema['items'])}"
+            return f"[]{self._type_name(schema['items'])}"
         if isinstance(schema.get("additionalProperties"), dict):
-            return f"map[string]{self._type(schema['additionalProperties'])}"
+            return f"map[string]{self._type_name(schema['additionalProperties'])}"
         parts = schema.get("allOf") or []
         if len(parts) == 1 and not schema.get("properties"):
-            return self._type(parts[0])
+            return self._type_name(parts[0])
         name, resolved = self._resolve(schema)
         kind: str = resolved.get("type") or ""
         if name and (resolved is schema or kind in ("", "object")):
@@ -113,12 +113,12 @@ class Explainer:
         return "Object" if kind in ("", "object") else kind
 
 
-def _values(schema: Object) -> str:
+def _format_enum(schema: Object) -> str:
     values = schema.get("enum") or []
-    return "ENUM:" + "".join(f"\n    {_value(value)}" for value in values) if values else ""
+    return "ENUM:" + "".join(f"\n    {_format_enum_value(value)}" for value in values) if values else ""
 
 
-def _value(value: object) -> str:
+def _format_enum_value(value: object) -> str:
     return '""' if value == "" else format_value(value)
 
 

@@ -97,12 +97,12 @@ def copy_pod(wanted: DebugOptions, pod: Object, name: str, container: str) -> Ob
     copy: Object = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **kept}, "spec": spec}
     if container:
         changed = _changed_container(wanted, copy, container)
-        _trim(copy, wanted)
+        _strip_copied_pod(copy, wanted)
         _apply_profiles(changed, wanted, "copy")
     return copy
 
 
-def may_lack_rights(pod: Object, container: Object) -> bool:
+def may_lack_capabilities(pod: Object, container: Object) -> bool:
     """Whether the profile's capabilities have no effect, because the pod runs as another user than root."""
     security = container.get("securityContext") or {}
     user = security.get("runAsUser", 1)
@@ -144,14 +144,14 @@ def _configure(container: Object, wanted: DebugOptions) -> None:
 
 
 def _apply_profiles(container: Object, wanted: DebugOptions, style: Style) -> None:
-    _restrict(container, wanted.profile, style)
+    _set_security_context(container, wanted.profile, style)
     if wanted.custom:
         pod = {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]}}
         patch = {"spec": {"containers": [{**wanted.custom, "name": container["name"]}]}}
         container |= patch_locally(pod, patch, "strategic")["spec"]["containers"][0]
 
 
-def _restrict(container: Object, profile: str, style: Style) -> None:
+def _set_security_context(container: Object, profile: str, style: Style) -> None:
     """Set the container's rights according to the profile."""
     if profile in ("baseline", "restricted") or (profile, style) == ("general", "node"):
         container.pop("securityContext", None)
@@ -166,7 +166,7 @@ def _restrict(container: Object, profile: str, style: Style) -> None:
         capabilities["add"] = [*(capabilities.get("add") or []), *added]
 
 
-def _trim(pod: Object, wanted: DebugOptions) -> None:
+def _strip_copied_pod(pod: Object, wanted: DebugOptions) -> None:
     """Remove what makes the copy a part of the application: Services find it by its labels, and probes restart it."""
     meta, spec = pod["metadata"], pod["spec"]
     if wanted.profile == "legacy":

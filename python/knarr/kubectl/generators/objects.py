@@ -15,7 +15,14 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, format_printer, printer
 from knarr.kubectl.resource.local_patch import patch_locally
-from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query, record_cause
+from knarr.kubectl.resource.mutation import (
+    LAST_APPLIED,
+    SAVE_CONFIG,
+    VALIDATE,
+    field_manager,
+    record_cause,
+    write_params,
+)
 from knarr.kubectl.session import Object, Session
 
 #: Flags of every generator.
@@ -28,7 +35,7 @@ CREATE: Final = (
 )
 
 
-def name_of(line: Line) -> str:
+def name_argument(line: Line) -> str:
     """The NAME argument, which must be the only word before any `--`. Raises UsageError."""
     words = line.before_dash
     if len(words) != 1:
@@ -46,7 +53,7 @@ def metadata(
     return meta
 
 
-def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> Object:
+def new_object(session: Session, resource: Resource, meta: Object, **fields: Any) -> Object:
     """A new object. Its namespace is written into it only if the user has given one."""
     if resource.namespaced and session.flags.namespace:
         meta = {"name": meta["name"], "namespace": session.flags.namespace} | meta
@@ -56,11 +63,11 @@ def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> 
 def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
     """Create the object and print the result. failure: the prefix of the message if the server rejects it. Raises
     CommandError, or ApiError without `failure`."""
-    show = draft_printer(session, done)
+    show = typed_printer(session, done)
     show(send(session, resource, item, failure))
 
 
-def draft_printer(session: Session, done: str) -> Printer:
+def typed_printer(session: Session, done: str) -> Printer:
     """Like `printer`. The fields in JSON have the order of Kubernetes' types, as in all objects that kubectl makes."""
     if session.flags.output == "json":
         return format_printer(session, "json", sort=False)
@@ -70,7 +77,7 @@ def draft_printer(session: Session, done: str) -> Printer:
 def send(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
     """Create the object and return the server's version, or `item` itself with --dry-run=client."""
     flags = session.flags
-    parameters = query(flags)
+    parameters = write_params(flags)
     record_cause(session, item)
     if flags.save_config:
         configuration = json_dumps(item).decode() + "\n"
@@ -106,12 +113,12 @@ def template(containers: list[Object], *, restart: str = "", labels: Mapping[str
     return {"metadata": metadata(labels=labels), "spec": spec}
 
 
-def number_or_name(text: str) -> int | str:
+def parse_int_or_string(text: str) -> int | str:
     """Parse an IntOrString, such as a port or an amount."""
     return int(text) if re.fullmatch(r"[+-]?\d+", text) else text
 
 
-def pairs(text: str) -> dict[str, str]:
+def parse_labels(text: str) -> dict[str, str]:
     """Parse labels such as `a=b,c=d`. Raises CommandError."""
     found = {}
     for part in text.split(","):
@@ -124,7 +131,7 @@ def pairs(text: str) -> dict[str, str]:
     return found
 
 
-def amounts(text: str) -> dict[str, str]:
+def parse_quantities(text: str) -> dict[str, str]:
     """Amounts of resources: `cpu=100m,memory=1Gi`. Raises CommandError."""
     found = {}
     for part in text.split(",") if text else ():

@@ -24,12 +24,12 @@ HASH: Final = Flag("append-hash", "Append a hash of the data to the name.", defa
 _HASH_LETTERS: Final = str.maketrans("013ae", "ghkmt")  # no vowels, to avoid forming words
 
 
-def check(flags: Flags) -> None:
+def validate_source_flags(flags: Flags) -> None:
     if flags.from_env_file and (flags.from_file or flags.from_literal):
         raise CommandError("from-env-file cannot be combined with from-file or from-literal")
 
 
-def literals(given: Iterable[str]) -> Iterator[Entry]:
+def parse_literals(given: Iterable[str]) -> Iterator[Entry]:
     for source in given:
         key, equals, value = source.partition("=")
         if not key or not equals:
@@ -37,7 +37,7 @@ def literals(given: Iterable[str]) -> Iterator[Entry]:
         yield key, os.fsencode(value)
 
 
-def files(given: Iterable[str]) -> Iterator[Entry]:
+def read_files(given: Iterable[str]) -> Iterator[Entry]:
     for source in given:
         key, name = _parse_file_source(source)
         path = Path(name)
@@ -52,7 +52,7 @@ def files(given: Iterable[str]) -> Iterator[Entry]:
                 yield file.name, file.read_bytes()
 
 
-def variables(given: Iterable[str], kind: str) -> Iterator[Entry]:
+def read_env_files(given: Iterable[str], kind: str) -> Iterator[Entry]:
     """Read env files. kind: of the object, for the message about a folder."""
     for name in given:
         path = Path(name)
@@ -60,7 +60,7 @@ def variables(given: Iterable[str], kind: str) -> Iterator[Entry]:
         if path.is_dir():
             raise CommandError(f"env {kind} file cannot be a directory")
         for number, line in enumerate(path.read_bytes().split(b"\n")):
-            entry = _variable(line.removesuffix(b"\r"), name, number)
+            entry = _parse_env_line(line.removesuffix(b"\r"), name, number)
             if entry:
                 yield entry
 
@@ -86,7 +86,7 @@ def _check_exists(path: Path, name: str) -> None:
         raise CommandError(f"error reading {name}: {(error.strerror or '').lower()}") from None
 
 
-def _variable(line: bytes, name: str, number: int) -> Entry | None:
+def _parse_env_line(line: bytes, name: str, number: int) -> Entry | None:
     """Parse line `number` (from 0) of an env file. A bare key takes its value from this process's environment."""
     try:
         text = line.decode()
@@ -102,7 +102,7 @@ def _variable(line: bytes, name: str, number: int) -> Entry | None:
     return key, value.encode() if equals else os.environb.get(key.encode(), b"")
 
 
-def with_hash(item: Object, **content: object) -> str:
+def name_with_hash(item: Object, **content: object) -> str:
     """The object's name with a hash of its content, so that changed data has a new name. Source: kubectl
     `pkg/util/hash/hash.go`."""
     name: str = item["metadata"]["name"]

@@ -58,7 +58,7 @@ class Template:
         state = nodes.State(self._templates, self._allow_missing, [("$", data)])
         try:
             state.run(self._nodes, state.variables[0][1])
-        except nodes.Failure as error:
+        except nodes.ExecutionError as error:
             line = self.source.count("\n", 0, error.at) + 1
             column = error.at - (self.source.rfind("\n", 0, error.at) + 1)
             raise TemplateError(f'{line}:{column}: executing "output" at <{error.text}>: {error.why}') from None
@@ -68,7 +68,7 @@ class Template:
 # ---- the parser ----
 
 
-def _tokens(source: str) -> list[Token]:
+def _tokenize(source: str) -> list[Token]:
     """Split a template into tokens. Raises TemplateError."""
     found: list[Token] = []
     at, trim = 0, False
@@ -109,7 +109,7 @@ def _error(source: str, at: int, why: str) -> TemplateError:
 class _Parser:
     def __init__(self, source: str) -> None:
         self._source = source
-        self._tokens = _tokens(source)
+        self._tokens = _tokenize(source)
         self._at = 0
         self._variables = ["$"]
         self._loops = 0
@@ -130,7 +130,7 @@ class _Parser:
         self._at += 1
         return token
 
-    def _end(self, context: str) -> None:
+    def _expect_closing_braces(self, context: str) -> None:
         token = self._next()
         if token.text != "}}":
             raise self.fail(f"unexpected {_describe_token(token)} in {context}")
@@ -158,74 +158,74 @@ class _Parser:
                 self._at += 1
                 del self._variables[size:]
                 return found, word
-            node = self._node(word)
+            node = self._parse_action(word)
             found += [node] if node else []
 
-    def _node(self, word: str) -> nodes.Node | None:
+    def _parse_action(self, word: str) -> nodes.Node | None:
         token = self._peek()
         if token.kind != "word" or word not in _KEYWORDS:
-            pipe = self._pipe("command")
-            self._end("command")
+            pipe = self._parse_pipeline("command")
+            self._expect_closing_braces("command")
             return nodes.Action(pipe)
         self._at += 1
         if word in ("break", "continue"):
             if not self._loops:
                 raise self.fail(f"{{{{{word}}}}} outside {{{{range}}}}")
-            self._end(word)
+            self._expect_closing_braces(word)
             return nodes.Jump(nodes.Break if word == "break" else nodes.Continue)
         if word in ("define", "template", "block"):
-            return self._template(word, token)
-        return self._control(word)
+            return self._parse_template(word, token)
+        return self._parse_control(word)
 
-    def _control(self, word: str) -> nodes.Node:
+    def _parse_control(self, word: str) -> nodes.Node:
         size = len(self._variables)
-        pipe = self._pipe(word)
-        self._end(word)
+        pipe = self._parse_pipeline(word)
+        self._expect_closing_braces(word)
         self._loops += word == "range"
         body, end = self.body(("end", "else"))
         self._loops -= word == "range"
         otherwise: list[nodes.Node] = []
         if end == "else" and self._peek().text == word and word != "range":  # {{else if .a}}
             self._at += 1
-            otherwise = [self._control(word)]
+            otherwise = [self._parse_control(word)]
         elif end == "else":
-            self._end("else")
+            self._expect_closing_braces("else")
             otherwise, _ = self.body(("end",))
-            self._end("end")
+            self._expect_closing_braces("end")
         else:
-            self._end("end")
+            self._expect_closing_braces("end")
         del self._variables[size:]
         if word == "range":
             return nodes.Range(replace(pipe, declared=()), pipe.declared, body, otherwise)
         return nodes.Branch(pipe, body, otherwise, word == "with")
 
-    def _template(self, word: str, start: Token) -> nodes.Node | None:
+    def _parse_template(self, word: str, start: Token) -> nodes.Node | None:
         token = self._next()
         if token.kind not in ("string", "raw"):
             raise self.fail(f"unexpected {_describe_token(token)} in {word} clause")
-        name = self._string(token)
-        pipe = self._pipe(word) if word != "define" and self._peek().text != "}}" else None
-        self._end(f"{word} clause")
+        name = self._parse_string(token)
+        pipe = self._parse_pipeline(word) if word != "define" and self._peek().text != "}}" else None
+        self._expect_closing_braces(f"{word} clause")
         if word != "template":
             outer, self._variables = self._variables, ["$"]
             self.templates[name], _ = self.body(("end",))
-            self._end("end")
+            self._expect_closing_braces("end")
             self._variables = outer
         return None if word == "define" else nodes.Include(name, pipe, start.at, f"template {quoted(name)}")
 
     # expressions
 
-    def _pipe(self, context: str) -> nodes.Pipe:
+    def _parse_pipeline(self, context: str) -> nodes.Pipe:
         start = self._peek()
-        declared, assigns = self._declarations(context)
-        commands = [self._call(context)]
+        declared, assigns = self._parse_declarations(context)
+        commands = [self._parse_call(context)]
         while self._peek().text == "|":
             self._at += 1
-            commands.append(self._call(context))
+            commands.append(self._parse_call(context))
         end = self._peek().at
         return nodes.Pipe(commands, declared, assigns, start.at, self._source[start.at : end].strip())
 
-    def _declarations(self, context: str) -> tuple[list[str], bool]:
+    def _parse_declarations(self, context: str) -> tuple[list[str], bool]:
         """Parse `$x :=`, `$x =` or `$index, $item :=`. Returns the names, and whether it is an assignment."""
         start, names = self._at, list[str]()
         while self._peek().kind == "variable":
@@ -244,11 +244,11 @@ class _Parser:
         self._at = start
         return [], False
 
-    def _call(self, context: str) -> nodes.Call:
+    def _parse_call(self, context: str) -> nodes.Call:
         start = self._peek()
         words: list[nodes.Operand | str] = []
         while self._peek().text not in ("|", ")", "}}"):
-            words.append(self._operand(context))
+            words.append(self._parse_operand(context))
         if not words:
             raise self.fail(f"missing value for {context}")
         arguments = [nodes.Call(word, (), start.at, word) if isinstance(word, str) else word for word in words[1:]]
@@ -256,7 +256,7 @@ class _Parser:
         text = self._source[start.at : self._peek().at].strip()
         return nodes.Call(first, arguments, first.at if isinstance(first, nodes.Operand) else start.at, text)
 
-    def _operand(self, context: str) -> nodes.Operand | str:
+    def _parse_operand(self, context: str) -> nodes.Operand | str:
         """Parse an operand. A function name is returned as a str."""
         token = self._next()
         root: nodes.Operand | None
@@ -266,7 +266,7 @@ class _Parser:
                 raise self.fail(f"function {quoted(token.text)} not defined")
             return token.text
         if token.text == "(":
-            root = self._pipe("parenthesized pipeline")
+            root = self._parse_pipeline("parenthesized pipeline")
             if self._next().text != ")":
                 raise self.fail("unclosed left paren")
         elif token.kind == "variable":
@@ -276,7 +276,7 @@ class _Parser:
         elif token.kind == "field" or token.text == ".":
             root, names = None, [token.text[1:]] if token.kind == "field" else []
         else:
-            root = nodes.Constant(self._constant(token, context), token.at, token.text)
+            root = nodes.Constant(self._parse_constant(token, context), token.at, token.text)
         at = token.at
         while self._peek(spaces=True).kind == "field":
             field_ = self._next()
@@ -285,16 +285,16 @@ class _Parser:
         if root is not None and not names:
             return root
         end = self._tokens[self._at].at
-        return nodes.Fields(root, names, at, self._source[token.at : end])
+        return nodes.FieldAccess(root, names, at, self._source[token.at : end])
 
-    def _constant(self, token: Token, context: str) -> Any:
+    def _parse_constant(self, token: Token, context: str) -> Any:
         match token.kind:
             case "word":
                 return _CONSTANTS[token.text]
             case "string" | "raw":
-                return self._string(token)
+                return self._parse_string(token)
             case "char":
-                return ord(self._string(token))
+                return ord(self._parse_string(token))
             case "number":
                 text = token.text.replace("_", "")
                 try:
@@ -303,7 +303,7 @@ class _Parser:
                     return float(text)
         raise self.fail(f"unexpected {_describe_token(token)} in {context}")
 
-    def _string(self, token: Token) -> str:
+    def _parse_string(self, token: Token) -> str:
         if token.kind == "raw":
             return token.text[1:-1]
         if (text := unquoted(token.text)) is None:

@@ -60,7 +60,7 @@ def _not(value: Any) -> bool:
     return not is_true(value)
 
 
-def _differs(left: Any, right: Any) -> bool:
+def _not_equal(left: Any, right: Any) -> bool:
     return not _equal(left, right)
 
 
@@ -92,7 +92,7 @@ def _urlquery(*values: Any) -> str:
     return quote_plus(sprint(values))
 
 
-def _position(index: Any, size: int) -> int:
+def _checked_index(index: Any, size: int) -> int:
     if index is None:
         raise FunctionError("cannot index slice/array with nil")
     if not isinstance(index, int) or isinstance(index, bool):
@@ -114,9 +114,9 @@ def _index(item: Any, *indexes: Any) -> Any:
                     raise FunctionError(f"value has type {type_name(index)}; should be string")
                 item = item.get(index)
             case list():
-                item = item[_position(index, len(item))]
+                item = item[_checked_index(index, len(item))]
             case str():
-                item = item.encode()[_position(index, len(item.encode()))]
+                item = item.encode()[_checked_index(index, len(item.encode()))]
             case _:
                 raise FunctionError(f"can't index item of type {type_name(item)}")
     return item
@@ -127,7 +127,7 @@ def _slice(item: Any, *indexes: Any) -> Any:
         raise FunctionError("slice of untyped nil")
     if not isinstance(item, str | list):
         raise FunctionError(f"can't slice item of type {type_name(item)}")
-    start, end = [*(_position(index, len(item) + 1) for index in indexes), *(0, len(item))[len(indexes) :]][:2]
+    start, end = [*(_checked_index(index, len(item) + 1) for index in indexes), *(0, len(item))[len(indexes) :]][:2]
     if start > end:
         raise FunctionError(f"invalid slice index: {start} > {end}")
     return item[start:end]
@@ -159,16 +159,16 @@ def _base64decode(text: Any) -> str:
         raise FunctionError(f"base64 decode failed: {error}") from None
 
 
-def _never(*_values: Any) -> Any:
+def _short_circuit_placeholder(*_values: Any) -> Any:
     raise AssertionError("and, or: the template evaluates their arguments itself")
 
 
 FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
-    "and": _never,
-    "or": _never,
+    "and": _short_circuit_placeholder,
+    "or": _short_circuit_placeholder,
     "not": _not,
     "eq": _equal,
-    "ne": _differs,
+    "ne": _not_equal,
     "lt": _less,
     "le": _less_or_equal,
     "gt": _greater,

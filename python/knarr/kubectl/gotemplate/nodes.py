@@ -61,11 +61,11 @@ class Operand(ABC):
     @abstractmethod
     def value(self, state: State, dot: Any) -> Any: ...
 
-    def fail(self, why: str) -> Failure:
-        return Failure(why, self.at, self.text)
+    def fail(self, why: str) -> ExecutionError:
+        return ExecutionError(why, self.at, self.text)
 
 
-class Failure(Exception):
+class ExecutionError(Exception):
     """An error while the template ran."""
 
     def __init__(self, why: str, at: int, text: str) -> None:
@@ -84,7 +84,7 @@ class Constant(Operand):
 
 
 @dataclass(slots=True)
-class Fields(Operand):
+class FieldAccess(Operand):
     """A field access: `.a.b`, `$x.a` or `(index .a 0).b`. Without a root, it starts at dot."""
 
     root: Operand | None
@@ -276,7 +276,7 @@ class Include(Node):
 
     def run(self, state: State, dot: Any) -> None:
         if self.name not in state.templates:
-            raise Failure(f"template {quoted(self.name)} not defined", self.at, self.text)
+            raise ExecutionError(f"template {quoted(self.name)} not defined", self.at, self.text)
         value = self.pipe.value(state, dot) if self.pipe else MISSING
         outer, state.variables = state.variables, [("$", value)]
         state.run(state.templates[self.name], value)

@@ -13,14 +13,14 @@ from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Session
 
 
-def columns(session: Session, output: str) -> Printer:
+def custom_columns_printer(session: Session, output: str) -> Printer:
     """Build the printer. output: the whole argument of -o. The result prints an object, or a List. Raises
     CommandError."""
     name, _, argument = output.partition("=")
     argument = argument or session.flags.template
     if not argument:
         raise CommandError("custom-columns format specified but no custom columns given")
-    pairs = _from_file(session, argument) if name == "custom-columns-file" else _from_words(argument)
+    pairs = _read_column_file(session, argument) if name == "custom-columns-file" else _parse_column_spec(argument)
     try:
         paths = [JsonPath(normalize_path(path)) for _, path in pairs]
     except PathError as error:
@@ -29,14 +29,14 @@ def columns(session: Session, output: str) -> Printer:
     heads = [] if session.flags.no_headers and name == "custom-columns" else [[head for head, _ in pairs]]
 
     def show(item: Object) -> None:
-        rows = [[_cell(path, each) for path in paths] for each in items_of(item)]
+        rows = [[_format_cell(path, each) for path in paths] for each in items_of(item)]
         session.say(table.lines(heads + rows), end="")
         heads.clear()
 
     return show
 
 
-def _from_words(text: str) -> list[tuple[str, str]]:
+def _parse_column_spec(text: str) -> list[tuple[str, str]]:
     pairs = []
     for part in text.split(","):
         head, colon, path = part.partition(":")
@@ -46,7 +46,7 @@ def _from_words(text: str) -> list[tuple[str, str]]:
     return pairs
 
 
-def _from_file(session: Session, name: str) -> list[tuple[str, str]]:
+def _read_column_file(session: Session, name: str) -> list[tuple[str, str]]:
     """Read a columns file: headers in the first line, paths in the second."""
     try:
         lines = session.read_file(name).decode().splitlines()
@@ -64,7 +64,7 @@ def _from_file(session: Session, name: str) -> list[tuple[str, str]]:
     return list(zip(heads, paths, strict=True))
 
 
-def _cell(path: JsonPath, item: Object) -> str:
+def _format_cell(path: JsonPath, item: Object) -> str:
     try:
         found = path.find(item)
     except PathError as error:

@@ -26,7 +26,7 @@ _ZERO: Final = Quantity(0)
 Usage = dict[str, Quantity]
 
 
-def check(line: Line, command: str) -> str:
+def validate_top_arguments(line: Line, command: str) -> str:
     """The name on the command line, or "". Raises CommandError for flags that make no sense."""
     if len(line.words) > 1:
         kind = command.rpartition(" ")[2]
@@ -59,12 +59,12 @@ def total_usage(amounts: Iterable[Mapping[str, str | Quantity]]) -> Usage:
     return total
 
 
-def order(sort_by: str, usage: Usage) -> int:
+def usage_sort_key(sort_by: str, usage: Usage) -> int:
     """A key that sorts by the chosen resource, the largest first. "": all are equal."""
     return -usage[sort_by].milli if sort_by else 0
 
 
-def cells(usage: Usage, *, swap: bool) -> list[str]:
+def format_usage(usage: Usage, *, swap: bool) -> list[str]:
     """Format the usage as table cells: CPU (`250m`), memory (`128Mi`) and optionally swap."""
     sizes = ("memory", "swap") if swap else ("memory",)
     return [f"{usage['cpu'].milli}m", *(f"{usage[name].value // _MEBIBYTE}Mi" for name in sizes)]

@@ -39,13 +39,13 @@ def dry_run(flags: Flags) -> str:
         return text
     if text in (_BARE, "true", "false"):
         meant = "none" if text == "false" else "client"
-        _deprecate("--dry-run" if text == _BARE else f"--dry-run={text}", f"--dry-run={meant}")
+        _warn_deprecated("--dry-run" if text == _BARE else f"--dry-run={text}", f"--dry-run={meant}")
         return meant
     raise CommandError(f'Invalid dry-run value ({text}). Must be "none", "server", or "client".')
 
 
 @cache
-def _deprecate(flag: str, instead: str) -> None:
+def _warn_deprecated(flag: str, instead: str) -> None:
     """Warn about a deprecated flag, once per process."""
     print(f"Warning: {flag} is deprecated and can be replaced with {instead}.", file=sys.stderr)
 
@@ -79,7 +79,7 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = _FO
         return _encoder(session, name, sort=sort)
     from knarr.kubectl.printers import templates
 
-    template = templates.compile_(session, name, argument or session.flags.template)
+    template = templates.compile_template(session, name, argument or session.flags.template)
     return lambda item: session.say(template(item), end="")
 
 

@@ -39,9 +39,9 @@ class _Sorter(Generic[T]):
                 items[start:end] = sorted(items[start:end], key=cmp_to_key(self._compare))
                 return
             if not balanced:
-                self._scatter(start, length)
+                self._break_patterns(start, length)
                 bad_splits_left -= 1
-            pivot, inversions = self._pivot(start, length)
+            pivot, inversions = self._choose_pivot(start, length)
             if inversions == _DESCENDING:
                 items[start:end] = items[start:end][::-1]
                 pivot, inversions = start + end - 1 - pivot, 0
@@ -62,7 +62,7 @@ class _Sorter(Generic[T]):
                 self.sort(right, end, bad_splits_left)
                 end = right - 1
         for at in range(start + 1, end):
-            self._move(range(at, start, -1))
+            self._shift_into_place(range(at, start, -1))
 
     def _compare(self, one: T, other: T) -> int:
         return self._less(other, one) - self._less(one, other)
@@ -70,7 +70,7 @@ class _Sorter(Generic[T]):
     def _swap(self, one: int, other: int) -> None:
         self._items[one], self._items[other] = self._items[other], self._items[one]
 
-    def _move(self, positions: range) -> None:
+    def _shift_into_place(self, positions: range) -> None:
         """Swap the item at each position with the one before it, until two are in order."""
         for at in positions:
             if not self._less(self._items[at], self._items[at - 1]):
@@ -96,7 +96,7 @@ class _Sorter(Generic[T]):
                 left, right, untouched = left + 1, right - 1, False
         return left, untouched
 
-    def _pivot(self, start: int, length: int) -> tuple[int, int]:
+    def _choose_pivot(self, start: int, length: int) -> tuple[int, int]:
         """The position of the median of three or nine items, and how many compared pairs were out of order."""
         inversions = 0
 
@@ -121,11 +121,11 @@ class _Sorter(Generic[T]):
                 return at == end
             self._swap(at, at - 1)
             if at - start > 1:
-                self._move(range(at - 1, 0, -1))
-            self._move(range(at + 1, end))
+                self._shift_into_place(range(at - 1, 0, -1))
+            self._shift_into_place(range(at + 1, end))
         return False
 
-    def _scatter(self, start: int, length: int) -> None:
+    def _break_patterns(self, start: int, length: int) -> None:
         """After a bad split, swap the three middle items with ones that xorshift chooses, seeded with the length."""
         state, middle = length, start + length // 4 * 2
         for at in (middle - 1, middle, middle + 1):

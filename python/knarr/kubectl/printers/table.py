@@ -27,7 +27,7 @@ def as_table(response: Object) -> Object:
     return {"columnDefinitions": [{"name": "Name", "format": "name"}, {"name": "Age"}], "rows": rows}
 
 
-class Rows:
+class TablePrinter:
     """Tables for objects of one kind. with_kind: print `pod/web` instead of `web`."""
 
     def __init__(self, session: Session, place: Place, *, with_kind: bool) -> None:
@@ -63,7 +63,7 @@ class Rows:
 
     def _row(self, row: Object, wanted: list[int], event: str) -> list[str]:
         meta = (row.get("object") or {}).get("metadata") or {}
-        cells = [_cell(row["cells"][at]) for at in wanted if at < len(row["cells"])]
+        cells = [_format_cell(row["cells"][at]) for at in wanted if at < len(row["cells"])]
         if self._prefix:
             name = next((at for at, column in enumerate(wanted) if self._columns[column].get("format") == "name"), None)
             if name is not None:
@@ -77,7 +77,7 @@ class Rows:
         return cells
 
 
-def _cell(value: Any) -> str:
+def _format_cell(value: Any) -> str:
     """Format a cell. Multi-line text is cut after its first line."""
     if not isinstance(value, str):
         return "" if value is None else format_value(value)

@@ -18,7 +18,7 @@ _FROM_FILE: Final = ("jsonpath-file", "go-template-file", "templatefile")
 Template = Callable[[Object], str]
 
 
-def compile_(session: Session, name: str, argument: str) -> Template:
+def compile_template(session: Session, name: str, argument: str) -> Template:
     """Compile a template. name: the format, such as `jsonpath`. argument: the template, or the name of its file. The
     result turns an object into text. Raises CommandError."""
     if not argument:
@@ -31,11 +31,11 @@ def compile_(session: Session, name: str, argument: str) -> Template:
             raise CommandError(f"error reading --template {argument}, {why}") from None
     allow_missing: bool = session.flags.allow_missing_template_keys
     if name.startswith("jsonpath"):
-        return _jsonpath(argument, allow_missing, as_json=name == "jsonpath-as-json")
-    return _go_template(session, argument, allow_missing)
+        return _compile_jsonpath(argument, allow_missing, as_json=name == "jsonpath-as-json")
+    return _compile_go_template(session, argument, allow_missing)
 
 
-def _jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
+def _compile_jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
     from knarr.client.jsonpath import JsonPath, PathError
 
     try:
@@ -56,7 +56,7 @@ def _jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
     return show
 
 
-def _go_template(session: Session, template: str, allow_missing: bool) -> Template:
+def _compile_go_template(session: Session, template: str, allow_missing: bool) -> Template:
     from knarr.kubectl.gotemplate import Template, TemplateError
 
     try:

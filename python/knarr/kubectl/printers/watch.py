@@ -14,7 +14,7 @@ from knarr.kits.text.gofmt import sort_keys
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of
-from knarr.kubectl.printers.table import Rows, as_table
+from knarr.kubectl.printers.table import TablePrinter, as_table
 from knarr.kubectl.resource.builder import pages, selectors, with_type_meta
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
@@ -33,12 +33,12 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
         raise CommandError("you may only specify a single resource type")
     accept = TABLE if printer is None and flags.server_print else JSON
     try:
-        found = [(target, page) for target in targets for page in _current(session, target, accept)]
+        found = [(target, page) for target in targets for page in _fetch_current(session, target, accept)]
     except NotFound:
         if flags.ignore_not_found:
             return
         raise
-    show = _events(session, printer) if printer else _tables(session, targets[0])
+    show = _event_printer(session, printer) if printer else _table_printer(session, targets[0])
     event = "ADDED" if flags.output_watch_events else ""
     for target, page in found:
         if printer is None:
@@ -53,7 +53,7 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
             f"{len(found)} resources were found"
         )
     target, last = found[-1]
-    for at, (kind, item) in enumerate(_changes(session, target, last, accept)):
+    for at, (kind, item) in enumerate(_watch_changes(session, target, last, accept)):
         if target.name and not at:  # the watch of one object begins with its current state
             if printer is None:
                 show(item | {"rows": []}, "")
@@ -62,14 +62,14 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
         sys.stdout.flush()
 
 
-def _current(session: Session, target: Place, accept: str) -> Iterator[Object]:
+def _fetch_current(session: Session, target: Place, accept: str) -> Iterator[Object]:
     if target.name:
         yield session.get(target.path(), accept=accept)
     else:
         yield from pages(session, target, session.flags, accept=accept)
 
 
-def _changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
+def _watch_changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
     """Watch for changes. last: the list that the changes follow."""
     query = selectors(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
     if target.name:
@@ -77,12 +77,12 @@ def _changes(session: Session, target: Place, last: Object, accept: str) -> Iter
     return session.changes(Place(target.served, target.namespace).path(), query, accept=accept)
 
 
-def _tables(session: Session, target: Place) -> Show:
-    rows = Rows(session, target, with_kind=session.flags.show_kind)
+def _table_printer(session: Session, target: Place) -> Show:
+    rows = TablePrinter(session, target, with_kind=session.flags.show_kind)
     return lambda table, event: session.say(rows.text(as_table(table), event), end="")
 
 
-def _events(session: Session, printer: Callable[[Object], None]) -> Show:
+def _event_printer(session: Session, printer: Callable[[Object], None]) -> Show:
     """Build the printer for watch events: one line each in JSON, and like an object in other formats."""
     output = session.flags.output
 

@@ -25,7 +25,7 @@ from posixpath import normpath
 from typing import Final
 from urllib.parse import quote, unquote
 
-from knarr.client.tunnel import Head, Tunnel, read_head
+from knarr.client.tunnel import HttpHead, Tunnel, read_head
 from knarr.kubectl.errors import CommandError
 
 Patterns = tuple[re.Pattern[str], ...]
@@ -49,7 +49,7 @@ class Filter:
         return _matches(self.accept_paths, path) and _matches(self.accept_hosts, host)
 
 
-def patterns(text: str) -> Patterns:
+def compile_patterns(text: str) -> Patterns:
     """Regular expressions, separated by commas. Raises CommandError."""
     try:
         return tuple(re.compile(each) for each in text.split(",")) if text else ()
@@ -89,7 +89,7 @@ class Server:
             await writer.drain()
         writer.close()
 
-    async def _handle(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle(self, head: HttpHead, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         method, target, _ = head.first
         path, mark, query = target.partition("?")
         path = unquote(path)
@@ -110,11 +110,11 @@ class Server:
             return _respond(writer, HTTPStatus.FORBIDDEN)
         target = quote(self._server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
         try:
-            await self._forward(Head((method, target, "HTTP/1.1"), head.headers), reader, writer)
+            await self._forward(HttpHead((method, target, "HTTP/1.1"), head.headers), reader, writer)
         except (OSError, EOFError, ValueError) as error:
             _respond(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
 
-    async def _forward(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _forward(self, head: HttpHead, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         from_server, to_server, identity = await self._upstream.open()
         tasks: list[asyncio.Task[None]] = []
         try:
@@ -147,7 +147,7 @@ class Server:
             to_server.close()
 
 
-async def _send_body(head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _send_body(head: HttpHead, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Forward exactly the request body. Any further bytes would be a second request that bypasses the filter."""
     with suppress(OSError, ValueError, asyncio.IncompleteReadError):  # the server answers, or closes the connection
         if "chunked" not in head.get("transfer-encoding").lower():
@@ -193,7 +193,7 @@ def _respond(
         text = "404 page not found" if status is HTTPStatus.NOT_FOUND else status.phrase
         body, headers = f"{text}\n".encode(), [*headers, ("Content-Type", "text/plain; charset=utf-8")]
     headers = [*headers, ("Content-Length", str(len(body))), ("Connection", "close")]
-    head = Head(("HTTP/1.1", str(status.value), status.phrase), ())
+    head = HttpHead(("HTTP/1.1", str(status.value), status.phrase), ())
     writer.write(head.with_headers(headers) + (body if send_body else b""))
 
 

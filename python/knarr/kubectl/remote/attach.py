@@ -39,7 +39,7 @@ def _run(session: Session, place: Place) -> None:
     ends = ("Succeeded",) if flags.restart == "OnFailure" else _ENDED
     pod = _wait_for(session, place, lambda found: found["status"].get("phase") in ends)
     if pod["status"]["phase"] == "Failed":
-        _fail(session, place, pod)
+        _raise_pod_failure(session, place, pod)
 
 
 def _can_attach(pod: Object) -> bool:
@@ -58,7 +58,7 @@ def _wait_for(session: Session, place: Place, test: Callable[[Object], bool]) ->
     raise CommandError("timed out waiting for the condition")
 
 
-def _fail(session: Session, place: Place, pod: Object) -> None:
+def _raise_pod_failure(session: Session, place: Place, pod: Object) -> None:
     where = f"pod {place.namespace}/{place.name}"
     statuses = pod["status"].get("containerStatuses") or [{}]
     ended = (statuses[0].get("state") or {}).get("terminated") or {}

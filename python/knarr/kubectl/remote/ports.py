@@ -27,10 +27,10 @@ def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
     """Parse port arguments. item: what the user has named. If it is a Service, the words mean its ports. Raises
     CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
-    return [_read(word, service, pod) for word in words]
+    return [_parse_port_mapping(word, service, pod) for word in words]
 
 
-def addresses(words: Iterable[str]) -> dict[str, bool]:
+def parse_listen_addresses(words: Iterable[str]) -> dict[str, bool]:
     """The addresses to listen on, and whether the user has named them. Raises CommandError."""
     found: dict[str, bool] = {}
     for word in words:
@@ -45,7 +45,7 @@ def addresses(words: Iterable[str]) -> dict[str, bool]:
     return dict(sorted(found.items()))
 
 
-def _read(word: str, service: Object | None, pod: Object) -> Port:
+def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> Port:
     local, colon, remote = word.partition(":")
     if ":" in remote:
         raise CommandError(f"invalid port format '{word}'")
@@ -54,15 +54,15 @@ def _read(word: str, service: Object | None, pod: Object) -> Port:
     number = int(remote) if remote.isdecimal() else _resolve_port_name(remote, service, pod)
     if not remote:
         raise CommandError("remote port cannot be empty")
-    protocols = {port.get("protocol", "TCP") for port in declared if _number(port) == number}
+    protocols = {port.get("protocol", "TCP") for port in declared if _port_number(port) == number}
     if protocols and "TCP" not in protocols and "UDP" in protocols:
         raise CommandError(f"UDP protocol is not supported for {remote}")
-    here = _port("local", local or "0") if colon else number
+    here = _parse_port("local", local or "0") if colon else number
     there = target_port(service, number, pod) if service else number
-    return Port(here, _port("remote", str(there)))
+    return Port(here, _parse_port("remote", str(there)))
 
 
-def _port(side: str, text: str) -> int:
+def _parse_port(side: str, text: str) -> int:
     if not text.isdecimal():
         why = f'strconv.ParseUint: parsing "{text}": invalid syntax'
         raise CommandError(f"error parsing {side} port '{text}': {why}")
@@ -79,10 +79,10 @@ def _resolve_port_name(name: str, service: Object | None, pod: Object) -> int:
         return container_port(pod, name)
     for port in service["spec"].get("ports") or []:
         if port.get("name", "") == name:
-            return _number(port)
+            return _port_number(port)
     raise CommandError(f"Service '{service['metadata']['name']}' does not have a named port '{name}'")
 
 
-def _number(port: Object) -> int:
+def _port_number(port: Object) -> int:
     number: int = port["port"] if "port" in port else port["containerPort"]
     return number

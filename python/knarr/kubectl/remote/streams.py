@@ -108,13 +108,13 @@ def attach_or_log(
 def print_log(session: Session, place: Place, container: str) -> None:
     """Print the whole log of a container."""
     for chunk in each(session.http.stream(place.path("log"), params={"container": container}, accept="*/*")):
-        put(chunk)
+        write_unbuffered(chunk)
 
 
 # ---- streams ----
 
 
-def put(data: bytes, stream: TextIO | None = None) -> None:
+def write_unbuffered(data: bytes, stream: TextIO | None = None) -> None:
     """Write bytes to standard output, or to another stream, without delay."""
     stream = stream or sys.stdout
     stream.flush()
@@ -139,14 +139,14 @@ def read(remote: Remote) -> Iterator[tuple[int, bytes]]:
         raise CommandError(error.message) from None
 
 
-def show(remote: Remote) -> None:
+def print_remote_output(remote: Remote) -> None:
     """Print what the command prints, on the same streams."""
     streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
     for channel, data in read(remote):
-        put(data, streams[channel])
+        write_unbuffered(data, streams[channel])
 
 
-def check(session: Session, remote: Remote) -> None:
+def check_exit_code(session: Session, remote: Remote) -> None:
     """Raise Exit if the remote command exited with a non-zero code."""
     if remote.exit_code:
         session.warn(f"command terminated with exit code {remote.exit_code}")
@@ -161,9 +161,9 @@ def _run_session(
         if tty:
             stack.enter_context(_raw_mode())
         if stdin:
-            stack.enter_context(_Input(remote, tty=tty, redraw=command is None))
-        show(remote)
-    check(session, remote)
+            stack.enter_context(_StdinForwarder(remote, tty=tty, redraw=command is None))
+        print_remote_output(remote)
+    check_exit_code(session, remote)
 
 
 def _has_terminal(session: Session, quiet: bool) -> bool:
@@ -195,7 +195,7 @@ def _raw_mode() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-class _Input:
+class _StdinForwarder:
     """Sends standard input to a command, and with a terminal also the size of its window.
 
     redraw: report a wrong size first, so that a program that has been running before draws its screen again.

@@ -59,7 +59,7 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
     CommandError."""
     flags, words = line.flags, line.words
     selected = any(name in flags and getattr(flags, name) for name in ("all", "selector", "field-selector"))
-    named, bulk, names = _split(session, words)
+    named, bulk, names = _split_arguments(session, words)
     area = "" if "all-namespaces" in flags and flags.all_namespaces else session.namespace
     if selected or (lists and bulk and not names and not named):
         if names:
@@ -83,7 +83,7 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
     return [Place(kind, area if kind.resource.namespaced else "", name) for kind, name in found]
 
 
-def _split(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], list[str], list[str]]:
+def _split_arguments(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], list[str], list[str]]:
     """Split the arguments into (kind, name) pairs, or into separate lists of kinds and names."""
     kinds = list(dict.fromkeys(words[0].split(","))) if words else []
     if len(words) > 1 and len(kinds) > 1:
@@ -151,12 +151,12 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
         files = [(flags.kustomize, build(flags.kustomize))]
     else:
         recursive = "recursive" in flags and flags.recursive
-        files = [file for name in flags.filename for file in _files(session, name, recursive)]
+        files = [file for name in flags.filename for file in _read_files(session, name, recursive)]
     for source, data in files:
         try:
             for document in read_documents(data, lines_per_document=True):
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
-                    _check(document, source)
+                    _check_type_meta(document, source)
                 for item in flatten(document):
                     try:
                         _check_types(item, source)
@@ -194,7 +194,7 @@ def _collect_or_raise(error: CommandError, errors: list[Exception] | None) -> No
     errors.append(error)
 
 
-def _check(document: Object, source: str) -> None:
+def _check_type_meta(document: Object, source: str) -> None:
     """Check that the document has apiVersion and kind. The server validates everything else."""
     if isinstance(document, dict):
         wrong = [f"{name} not set" for name in ("apiVersion", "kind") if document.get(name) is None]
@@ -206,7 +206,7 @@ def _check(document: Object, source: str) -> None:
         raise CommandError(f'error validating "{source}": error validating data: {said}; {hint}')
 
 
-def _files(session: Session, name: str, recursive: bool) -> Iterator[tuple[str, bytes]]:
+def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[str, bytes]]:
     if name == "-":
         yield "STDIN", session.read_file("-")
         return
@@ -329,7 +329,11 @@ def fetch(session: Session, place: Place, flags: Flags) -> list[Item]:
     if place.name:
         subresource = flags.subresource if "subresource" in flags else ""
         return [Item(place, get(session, place, subresource))]
-    return [_item(place.served, each, page) for page in pages(session, place, flags) for each in page["items"] or []]
+    return [
+        _item_from_list(place.served, each, page)
+        for page in pages(session, place, flags)
+        for each in page["items"] or []
+    ]
 
 
 def get(
@@ -382,7 +386,7 @@ def selectors(flags: Flags) -> dict[str, str]:
     return {name: getattr(flags, flag.replace("-", "_")) if flag in flags else "" for name, flag in query.items()}
 
 
-def _item(served: Served, item: Object, found: Object) -> Item:
+def _item_from_list(served: Served, item: Object, found: Object) -> Item:
     meta = item["metadata"]
     return Item(Place(served, meta.get("namespace", ""), meta["name"]), with_type_meta(item, found))
 

@@ -50,7 +50,7 @@ class DeleteOptions:
     def of(cls, session: Session, flags: Flags, grace: int | None = None) -> DeleteOptions:
         dry = dry_run(flags) if "dry-run" in flags else "none"
         short = flags.output == "name"
-        return cls(propagation(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
+        return cls(parse_cascade(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
 
     def body(self) -> Object:
         options: Object = {"propagationPolicy": self.propagation}
@@ -58,7 +58,7 @@ class DeleteOptions:
         return options | ({"dryRun": ["All"]} if self.dry == "server" else {})
 
 
-def propagation(session: Session, text: str) -> str:
+def parse_cascade(session: Session, text: str) -> str:
     """The policy for a value of --cascade. Raises CommandError."""
     if text in ("true", "false"):
         instead = "background" if text == "true" else "orphan"

@@ -60,16 +60,16 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
     while True:
         comments = head + "".join(results.reasons) if output == "yaml" else ""
         previous, old = text, path
-        text, path = _launch(session, comments + text, output)
+        text, path = _launch_editor(session, comments + text, output)
         try:
-            if results.reasons and _equal(previous, text):
+            if results.reasons and _equal_ignoring_comments(previous, text):
                 raise CommandError("Edit cancelled, no valid changes were saved.")
             if old is not None:
                 old.unlink(missing_ok=True)
             results = _Results()
             documents = _parse_edits(text, items[0].place, results, session)
             if not results.reasons:
-                if _equal(original, text):
+                if _equal_ignoring_comments(original, text):
                     path.unlink()
                     return session.warn("Edit cancelled, no changes made.")
                 _submit_all(session, items, documents, submit, results, creates)
@@ -111,7 +111,7 @@ def _parse_edits(text: str, place: Place, results: _Results, session: Session) -
         for item in found:
             session.kind_of(item, "edited-file")
     except CommandError as error:
-        results.reasons.append(_comment(f"The edited file had a syntax error: {error}", []))
+        results.reasons.append(_format_error_comment(f"The edited file had a syntax error: {error}", []))
     return found
 
 
@@ -144,19 +144,19 @@ def _identity(item: Object) -> tuple[Any, ...]:
 
 def _record_rejection(session: Session, place: Place, causes: list[str], results: _Results) -> None:
     session.warn(f"error: {_display_name(place)} is invalid")
-    results.reasons.append(_comment(f"{_display_name(place)} was not valid", causes))
+    results.reasons.append(_format_error_comment(f"{_display_name(place)} was not valid", causes))
 
 
 def _display_name(place: Place) -> str:
     return f'{place.served.resource.group_resource} "{place.name}"'
 
 
-def _comment(head: str, others: list[str]) -> str:
+def _format_error_comment(head: str, others: list[str]) -> str:
     lines = [f"{head}:" if others else head, *(f"* {other}" for other in others)]
     return "".join("# " + line.rstrip("\n").replace("\n", "\n# ") + "\n" for line in lines) + "#\n"
 
 
-def _equal(left: str, right: str) -> bool:
+def _equal_ignoring_comments(left: str, right: str) -> bool:
     """Whether two files say the same, apart from their comments."""
     try:
         return json_equal(yaml_load_all(left), yaml_load_all(right))
@@ -171,7 +171,7 @@ def _without_comments(text: str) -> str:
 # ---- the editor ----
 
 
-def _launch(session: Session, text: str, suffix: str) -> tuple[str, Path]:
+def _launch_editor(session: Session, text: str, suffix: str) -> tuple[str, Path]:
     """Open an editor with a new file. Returns the changed text and the file. Raises CommandError."""
     with tempfile.NamedTemporaryFile(prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
         file.write((text.replace("\n", "\r\n") if session.flags.windows_line_endings else text).encode())

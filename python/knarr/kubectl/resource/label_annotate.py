@@ -51,7 +51,7 @@ def without_version(item: Object) -> Object:
     return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
 
 
-def split(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
+def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
     """The words that name objects, and those that are changes: `a=b` or `a-`. Raises CommandError."""
     changes = [word for word in words if ("=" in word and word[0] != "=") or (word.endswith("-") and word != "-")]
     first = words.index(changes[0]) if changes else len(words)
@@ -61,7 +61,7 @@ def split(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
     return list(words[:first]), changes
 
 
-def check(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
+def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
     """Validate the arguments. file: the example in messages. Raises CommandError."""
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")

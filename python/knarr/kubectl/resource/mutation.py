@@ -32,7 +32,7 @@ def field_manager(name: str) -> Flag:
     return Flag("field-manager", "The name that will own the changed fields.", name)
 
 
-def query(flags: Flags) -> dict[str, str]:
+def write_params(flags: Flags) -> dict[str, str]:
     """The parameters of a request that changes something. Raises CommandError."""
     found = {}
     if "field-manager" in flags:
@@ -102,7 +102,7 @@ def without_last_applied(item: Object) -> Object:
     return item | {"metadata": meta | {"annotations": annotations}}
 
 
-def with_configuration(item: Object) -> Object:
+def with_last_applied(item: Object) -> Object:
     """The object with its own configuration stored in the last-applied annotation."""
     item = without_last_applied(item)
     meta = item["metadata"]
@@ -118,4 +118,4 @@ def last_applied(item: Object) -> str:
 
 def with_saved_config(item: Object, flags: Flags) -> Object:
     """Refresh the last-applied annotation if --save-config is set or the object already has it."""
-    return with_configuration(item) if flags.save_config or last_applied(item) else item
+    return with_last_applied(item) if flags.save_config or last_applied(item) else item

@@ -10,14 +10,14 @@ from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.codec import ProtobufError, protobuf_decode, protobuf_encode
-from knarr.kubectl.apply.create_patch import strategic
+from knarr.kubectl.apply.create_patch import two_way_strategic_patch
 from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import draft_printer
+from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, name_of
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find
-from knarr.kubectl.resource.mutation import RECORD, field_manager, query, record_cause
+from knarr.kubectl.resource.mutation import RECORD, field_manager, record_cause, write_params
 from knarr.kubectl.session import Object, Session
 
 #: Flags of every `set` command.
@@ -59,11 +59,11 @@ def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[lis
     return items, errors
 
 
-def difference(before: Object, after: Object) -> Object:
+def strategic_diff(before: Object, after: Object) -> Object:
     """The strategic merge patch between two states of an object of a built-in kind."""
     known = schema(before["apiVersion"], before["kind"])
     assert known is not None, before["kind"]
-    return strategic(known, before, after)
+    return two_way_strategic_patch(known, before, after)
 
 
 def set_fields(
@@ -72,7 +72,7 @@ def set_fields(
     """For the `set` commands. resources: the words that name objects. change: changes an object, or raises
     CommandError. always: send a patch even if nothing has changed. Raises the errors of all objects."""
     flags = line.flags
-    show = draft_printer(session, done)
+    show = typed_printer(session, done)
     how = dry_run(flags)
     if flags.local and how == "server":
         raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
@@ -91,12 +91,12 @@ def set_fields(
             errors.append(CommandError(_error_message(f"{place.served.resource.plural}/{place.name}", error)))
             continue
         record_cause(session, after)
-        patch = difference(before, after)
+        patch = strategic_diff(before, after)
         if not patch and not always:
             continue
         if how != "client":
             try:
-                after = session.patch(place.path(), "strategic", patch, query(flags))
+                after = session.patch(place.path(), "strategic", patch, write_params(flags))
             except ApiError as error:
                 errors.append(CommandError(f"{failure}{error.message}") if failure else error)
                 continue

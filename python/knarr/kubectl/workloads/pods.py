@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from knarr.client.workloads import Order, by_activity, default_container, selected_pods, selector_of
+from knarr.client.workloads import Order, default_container, exec_sort_key, selected_pods, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import Item, get, manifests, places
@@ -49,7 +49,7 @@ def pod_of(session: Session, item: Item, timeout: float) -> Item:
     """The pod itself, or the pod of a workload that is best to run a command in. Raises CommandError, ApiError."""
     if item.object["kind"] == "Pod":
         return item
-    found = pods_of(session, item, "attach to", timeout, by_activity)[0]
+    found = pods_of(session, item, "attach to", timeout, exec_sort_key)[0]
     return Item(Place(session.kind("pods"), item.place.namespace, found["metadata"]["name"]), found)
 
 

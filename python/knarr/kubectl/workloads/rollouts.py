@@ -22,7 +22,7 @@ HASH: Final = "pod-template-hash"
 _OTHERS: Final = ("CronJob", "Job", "Pod", "ReplicaSet", "ReplicationController")
 
 
-def check(line: Line) -> None:
+def require_resource(line: Line) -> None:
     if not line.words and not line.flags.filename:
         raise CommandError("required resource not specified")
 
@@ -47,17 +47,17 @@ def status(item: Object, revision: int = 0) -> tuple[str, bool]:
     `revision` (0: any)."""
     match item["kind"]:
         case "Deployment":
-            return _deployment(item, revision)
+            return _deployment_status(item, revision)
         case "DaemonSet":
-            return _daemon_set(item)
+            return _daemon_set_status(item)
         case "StatefulSet":
-            return _stateful_set(item)
+            return _stateful_set_status(item)
     group = item["apiVersion"].rpartition("/")[0]
     kind = ".".join(filter(None, (item["kind"], group)))
     raise CommandError(f"no status viewer has been implemented for {kind}")
 
 
-def _deployment(item: Object, revision: int) -> tuple[str, bool]:
+def _deployment_status(item: Object, revision: int) -> tuple[str, bool]:
     meta, spec, found = item["metadata"], item["spec"], item.get("status") or {}
     name = f'deployment "{meta["name"]}"'
     running = int((meta.get("annotations") or {}).get(REVISION) or 0)
@@ -80,7 +80,7 @@ def _deployment(item: Object, revision: int) -> tuple[str, bool]:
     return f"{name} successfully rolled out", True
 
 
-def _daemon_set(item: Object) -> tuple[str, bool]:
+def _daemon_set_status(item: Object) -> tuple[str, bool]:
     meta, found = item["metadata"], item.get("status") or {}
     _check_strategy(item)
     if meta.get("generation", 0) > found.get("observedGeneration", 0):
@@ -96,7 +96,7 @@ def _daemon_set(item: Object) -> tuple[str, bool]:
     return f"{name} successfully rolled out", True
 
 
-def _stateful_set(item: Object) -> tuple[str, bool]:
+def _stateful_set_status(item: Object) -> tuple[str, bool]:
     spec, found = item["spec"], item.get("status") or {}
     _check_strategy(item)
     observed = found.get("observedGeneration", 0)
@@ -148,10 +148,10 @@ def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
     found = session.get(resource.path(place.namespace), query).get("items") or []
     typed = {"kind": resource.kind, "apiVersion": resource.api_version}
     owned = [typed | each for each in found if _is_controlled(each, item["metadata"]["uid"])]
-    return sorted(map(_revision, owned), key=lambda revision: revision.number)
+    return sorted(map(_parse_revision, owned), key=lambda revision: revision.number)
 
 
-def _revision(source: Object) -> Revision:
+def _parse_revision(source: Object) -> Revision:
     if "revision" in source:
         template: dict[str, Any] = source["data"]["spec"]["template"]
         return Revision(source["revision"], {key: template[key] for key in template if key != "$patch"}, source)
@@ -166,7 +166,7 @@ def _is_controlled(item: Object, uid: str) -> bool:
 
 def describe_template(template: Object) -> str:
     """A pod template, as `describe` shows it, but with its cells not aligned."""
-    from knarr.kubectl.describe.pods import template as describe
+    from knarr.kubectl.describe.pods import describe_pod_template as describe
     from knarr.kubectl.describe.text import Text
 
     lines: list[list[str]] = [[]]
@@ -177,10 +177,10 @@ def describe_template(template: Object) -> str:
 
 def same_template(left: Object, right: Object) -> bool:
     """Whether two templates make the same pods. The hash of a ReplicaSet does not count."""
-    return _normalize(left) == _normalize(right)
+    return _without_hash_label(left) == _without_hash_label(right)
 
 
-def _normalize(template: Object) -> Object:
+def _without_hash_label(template: Object) -> Object:
     meta = {key: value for key, value in (template.get("metadata") or {}).items() if value}
     labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
     return template | {"metadata": meta | {"labels": labels}}

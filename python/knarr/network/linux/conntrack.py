@@ -13,7 +13,7 @@ from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from knarr.network.linux.netlink import ACK, DUMP, NESTED, attribute, attributes, connect, request
+from knarr.network.linux.netlink import ACK, DUMP, NESTED, connect, encode_attribute, parse_attributes, request
 
 Address = tuple[str, int]
 Targets = Mapping[Address, Collection[Address]]
@@ -62,11 +62,11 @@ class UdpTargets:
         if replaced:
             self._elements = {}
         for name, key in deleted:
-            if destination := _destination(name, key):
+            if destination := _udp_service_address(name, key):
                 del self._elements[destination][key]
                 changed.add(destination)
         for name, key, value in added:
-            if destination := _destination(name, key):
+            if destination := _udp_service_address(name, key):
                 self._elements.setdefault(destination, {})[key] = value
                 changed.add(destination)
         gone: dict[Address, Collection[Address]] = {}
@@ -81,7 +81,7 @@ class UdpTargets:
         return ChainMap(self._targets, gone) if changed else {}
 
 
-def _destination(name: str, key: str) -> Address | None:
+def _udp_service_address(name: str, key: str) -> Address | None:
     """Return the Service address and port of a UDP endpoint's element, or None for other elements."""
     if name not in ("endpoints", "node_endpoints") or not is_udp(key):
         return None
@@ -112,17 +112,17 @@ def delete_flows(is_stale: Callable[[Flow], bool]) -> int:
 def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
     """The UDP flows among the kernel's entries, which are given as attributes."""
     for entry in entries:
-        tuples = dict(attributes(entry))
+        tuples = dict(parse_attributes(entry))
         original, reply = _tuple_address(tuples[ORIGINAL], DESTINATION), _tuple_address(tuples[REPLY], SOURCE)
         if original and reply and (client := _tuple_address(tuples[ORIGINAL], SOURCE)):
             stranded = not int.from_bytes(tuples[STATUS]) & (SEEN_REPLY | SOURCE_NAT)
-            yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
+            yield Flow(original, reply, encode_attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
 
 
 def _tuple_address(value: bytes, which: int) -> Address | None:
     """The source or the destination of a tuple; None if it is not UDP."""
-    parts = dict(attributes(value))
-    address, proto = dict(attributes(parts[IP])), dict(attributes(parts[PROTO]))
+    parts = dict(parse_attributes(value))
+    address, proto = dict(parse_attributes(parts[IP])), dict(parse_attributes(parts[PROTO]))
     if proto[NUMBER][0] != UDP or which not in address:
         return None
     port = proto[SOURCE_PORT if which == SOURCE else DESTINATION_PORT]

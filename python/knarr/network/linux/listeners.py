@@ -47,7 +47,7 @@ def listeners() -> set[Socket]:
     for protocol in LISTENING:
         for table in (protocol, f"{protocol}6"):
             with suppress(FileNotFoundError):  # a kernel without IPv6
-                found |= parse_listeners(protocol, _read(protocol, table))
+                found |= parse_listeners(protocol, _read_socket_table(protocol, table))
     return found
 
 
@@ -55,10 +55,10 @@ def parse_listeners(protocol: str, table: str) -> set[Socket]:
     """Return the listening sockets in the text of /proc/net/tcp or a similar file."""
     rows = (line.split() for line in table.splitlines()[1:])
     bound = (fields[1].split(":") for fields in rows if fields[3] == LISTENING[protocol])
-    return {Socket(_address(words), protocol, int(port, 16)) for words, port in bound}
+    return {Socket(_parse_hex_address(words), protocol, int(port, 16)) for words, port in bound}
 
 
-def _address(words: str) -> str:
+def _parse_hex_address(words: str) -> str:
     """Parse an address from hexadecimal 32-bit words in native byte order. The wildcard address becomes ""."""
     address = ip_address(b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8)))
     if isinstance(address, IPv6Address):
@@ -66,7 +66,7 @@ def _address(words: str) -> str:
     return "" if address.is_unspecified else str(address)
 
 
-def _read(protocol: str, table: str) -> str:
+def _read_socket_table(protocol: str, table: str) -> str:
     """Read a /proc/net table. For TCP, stop after the listeners, which come first: a master has many connections."""
     with (TABLES / table).open("rb", buffering=READ_BYTES) as file:
         header = file.readline()
@@ -80,6 +80,6 @@ def local_addresses() -> set[str]:
         return {
             socket.inet_ntoa(value)
             for _, body in netlink.exchange(kernel, GET_ADDRESSES, netlink.DUMP, ADDRESS_HEADER.pack(socket.AF_INET))
-            for kind, value in netlink.attributes(body[ADDRESS_HEADER.size :])
+            for kind, value in netlink.parse_attributes(body[ADDRESS_HEADER.size :])
             if kind == LOCAL_ADDRESS
         }

@@ -24,11 +24,11 @@ def connect() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER)
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def encode_attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     at = 0
     while at + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, at)
@@ -36,7 +36,7 @@ def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
         at += (length + 3) & ~3
 
 
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     """The type and body of each message in a datagram."""
     at = 0
     while at < len(data):
@@ -54,7 +54,7 @@ def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Itera
     """Send a request, and yield the type and body of each response message. Raises OSError."""
     kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
     while True:
-        for received, message in messages(kernel.recv(RECEIVE_BYTES)):
+        for received, message in parse_messages(kernel.recv(RECEIVE_BYTES)):
             if received == ERROR and (number := error_number(message)):
                 raise OSError(number, os.strerror(number))
             if received in (ERROR, DONE):
@@ -76,14 +76,14 @@ def subscribe(kernel: socket.socket, groups: int, queue_bytes: int) -> None:
     kernel.setblocking(False)
 
 
-def announcements(kernel: socket.socket) -> list[tuple[int, bytes]] | None:
+def read_notifications(kernel: socket.socket) -> list[tuple[int, bytes]] | None:
     """The messages since the last call; None if some were lost."""
     received, lost = [], False
     while True:
         try:
             received.append(kernel.recv(RECEIVE_BYTES))
         except BlockingIOError:
-            return None if lost else [message for data in received for message in messages(data)]
+            return None if lost else [message for data in received for message in parse_messages(data)]
         except OSError as error:
             if error.errno != errno.ENOBUFS:
                 raise

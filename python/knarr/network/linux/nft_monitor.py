@@ -34,7 +34,7 @@ class Monitor:
 
     def is_intact(self, table: str) -> bool:
         """Whether we have loaded or checked the table, and nobody else has changed it since."""
-        self._invalidate(self._transactions())
+        self._invalidate(self._count_new_transactions())
         return table in self._intact
 
     def set_intact(self, table: str, intact: bool) -> None:
@@ -43,25 +43,25 @@ class Monitor:
     @contextmanager
     def own_transaction(self, table: str, replaces: bool) -> Iterator[None]:
         """Wrap our own transaction, so that it does not count as a foreign change. replaces: it is a full load."""
-        generation = self._generation()
-        self._invalidate(self._transactions())
+        generation = self._read_generation()
+        self._invalidate(self._count_new_transactions())
         yield
         if replaces:
             self._intact.add(table)
-        seen = self._transactions()
-        if self._generation() != generation + 1:
+        seen = self._count_new_transactions()
+        if self._read_generation() != generation + 1:
             self._invalidate(None if seen is None else seen - Counter([table]))
 
     def _invalidate(self, changed: Counter[str] | None) -> None:
         self._intact = set() if changed is None else self._intact - changed.keys()
 
-    def _generation(self) -> int:
+    def _read_generation(self) -> int:
         (response,) = netlink.request(self._requests, GET_GENERATION, netlink.ACK)
-        return int.from_bytes(dict(netlink.attributes(response))[GENERATION_ID])
+        return int.from_bytes(dict(netlink.parse_attributes(response))[GENERATION_ID])
 
-    def _transactions(self) -> Counter[str] | None:
+    def _count_new_transactions(self) -> Counter[str] | None:
         """How many transactions have changed each table since the last call; None if announcements were lost."""
-        announcements = netlink.announcements(self._announcements)
+        announcements = netlink.read_notifications(self._announcements)
         if announcements is None:
             return None
         changes: set[tuple[int, str]] = set()
@@ -70,11 +70,11 @@ class Monitor:
             if kind == NEW_GENERATION:
                 transaction += 1
             else:
-                changes.add((transaction, table_of(body)))
+                changes.add((transaction, changed_table_name(body)))
         return Counter(table for _, table in changes)
 
 
-def table_of(announcement: bytes) -> str:
-    attributes = netlink.attributes(announcement[netlink.FAMILY.size :])
+def changed_table_name(announcement: bytes) -> str:
+    attributes = netlink.parse_attributes(announcement[netlink.FAMILY.size :])
     name = next((value for kind, value in attributes if kind == TABLE_NAME), b"").rstrip(b"\0")
     return f"{FAMILIES.get(announcement[0], '')} {name.decode(errors='replace')}"

@@ -26,7 +26,7 @@ class LinkMonitor:
 
     def check_if_changed(self, check: Callable[[], None], desired: object = None) -> None:
         """Call `check`, unless it has succeeded for the same `desired`, and the kernel has announced nothing since."""
-        if netlink.announcements(self._announcements) != [] or self._checked != (desired,):
+        if netlink.read_notifications(self._announcements) != [] or self._checked != (desired,):
             self._checked = None
             check()
             self._checked = (desired,)

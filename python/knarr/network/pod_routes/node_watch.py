@@ -37,7 +37,9 @@ class PodRoutes:
         self._router, self._cluster_cidr = Router(node, always_tunnel), cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._changed = Latch()
-        self.nodes = Watch(client, NODES, record, self._changed, self._put, self._remove, changed_fields=FIELDS)
+        self.nodes = Watch(
+            client, NODES, record, self._changed, self._put_node, self._remove_node, changed_fields=FIELDS
+        )
 
     def set_cluster_cidr(self, cluster_cidr: str) -> None:
         self._cluster_cidr = cluster_cidr
@@ -59,10 +61,10 @@ class PodRoutes:
         reasons = {("", name): f"there is no route to this node's pods: {why}" for name, why in skipped.items()}
         self.nodes.report_conflicts(reasons)
 
-    def _put(self, node: dict[str, Any], warn: Warn) -> None:
+    def _put_node(self, node: dict[str, Any], warn: Warn) -> None:
         self._on_node(node["metadata"]["name"], node)
         self._pending[node["metadata"]["name"]] = parse_peer(node, warn)
 
-    def _remove(self, key: Key) -> None:
+    def _remove_node(self, key: Key) -> None:
         self._on_node(key[1], None)
         self._pending[key[1]] = None

@@ -69,7 +69,7 @@ class Router:
         no route. Raises OSError."""
         with self._lock:
             in_sync, self._in_sync = self._in_sync, False
-            in_sync &= self._kernel_agrees() and time.monotonic() < self._resync_at
+            in_sync &= self._kernel_matches_desired() and time.monotonic() < self._resync_at
             own, cluster = self._peers.get(self._node), networks(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
@@ -94,9 +94,9 @@ class Router:
             del self._peers[name]
         else:
             self._peers[name] = peer
-        self._plan(name)
+        self._plan_routes_to(name)
 
-    def _plan(self, name: str) -> None:
+    def _plan_routes_to(self, name: str) -> None:
         self._skipped.pop(name, None)
         peer, entries = self._peers.get(name), {}
         if peer is not None and self._here is not None and name != self._node:
@@ -111,14 +111,14 @@ class Router:
         if (found, cluster) != (self._here, self._cluster):
             self._here, self._cluster, self._desired = found, cluster, MergedMaps()
             for name in self._peers:
-                self._plan(name)
+                self._plan_routes_to(name)
         self._desired.take()
         self._tunnel = resync(found, self._desired.whole())
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
-    def _kernel_agrees(self) -> bool:
+    def _kernel_matches_desired(self) -> bool:
         """Whether the announcements since the last call lead to the desired state. Our own writes are among them."""
-        announcements = netlink.announcements(self._announcements)
+        announcements = netlink.read_notifications(self._announcements)
         if announcements is None:
             return False
         latest = {}

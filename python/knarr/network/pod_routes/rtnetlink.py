@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from knarr.network.linux import netlink
-from knarr.network.linux.netlink import ACK, DUMP, HEADER, REQUEST, attribute, attributes
+from knarr.network.linux.netlink import ACK, DUMP, HEADER, REQUEST, encode_attribute, parse_attributes
 from knarr.network.merging import Change
 from knarr.network.pod_routes.routes import FORWARDS, NEIGHBOURS, PROTOCOL, ROUTES, TUNNEL
 
@@ -72,7 +72,7 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
         family, prefix, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
         if (family, table) != (socket.AF_INET, MAIN_TABLE):
             return None
-        found = dict(attributes(body[ROUTE.size :]))
+        found = dict(parse_attributes(body[ROUTE.size :]))
         key = f"{socket.inet_ntoa(found.get(DESTINATION, bytes(4)))}/{prefix}"
         if kind == DELETE_ROUTE or protocol != PROTOCOL:
             return Entry(ROUTES, key, None)
@@ -83,7 +83,7 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
     family, link, state, *_ = NEIGHBOUR.unpack_from(body)
     if link != tunnel:
         return None
-    found = dict(attributes(body[NEIGHBOUR.size :]))
+    found = dict(parse_attributes(body[NEIGHBOUR.size :]))
     if len(found.get(ADDRESS, b"")) != 4:
         return None
     address, hardware = socket.inet_ntoa(found[ADDRESS]), found.get(HARDWARE, b"").hex(":")
@@ -112,8 +112,8 @@ def write(changes: Sequence[Change[str]], tunnel: int) -> None:
     with connect() as kernel:
         for first in range(0, len(changes), REQUESTS_PER_SEND):
             batch = changes[first : first + REQUESTS_PER_SEND]
-            kernel.send(b"".join(_request(change, tunnel) for change in batch))
-            for change, number in zip(batch, _acknowledgements(kernel, len(batch)), strict=True):
+            kernel.send(b"".join(_encode_request(change, tunnel) for change in batch))
+            for change, number in zip(batch, _read_acknowledgements(kernel, len(batch)), strict=True):
                 if number and not (change.after is None and number in (errno.ESRCH, errno.ENOENT)):
                     action = "delete it" if change.after is None else f"set it to {change.after}"
                     errors.append(f"{change.map}: {change.key}: could not {action}: {os.strerror(number)}")
@@ -121,40 +121,43 @@ def write(changes: Sequence[Change[str]], tunnel: int) -> None:
         raise OSError(errors[0] + (f", and {len(errors) - 1} more" if errors[1:] else ""))
 
 
-def _acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
+def _read_acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
     """Read `count` acknowledgements, and yield the errno of each."""
     while count:
-        for kind, body in netlink.messages(kernel.recv(netlink.RECEIVE_BYTES)):
+        for kind, body in netlink.parse_messages(kernel.recv(netlink.RECEIVE_BYTES)):
             if kind == netlink.ERROR:
                 count -= 1
                 yield netlink.error_number(body)
 
 
-def _request(change: Change[str], tunnel: int) -> bytes:
+def _encode_request(change: Change[str], tunnel: int) -> bytes:
     if change.map == ROUTES:
-        kind, body = DELETE_ROUTE if change.after is None else NEW_ROUTE, _route(change.key, change.after, tunnel)
+        kind, body = (
+            DELETE_ROUTE if change.after is None else NEW_ROUTE,
+            _encode_route(change.key, change.after, tunnel),
+        )
     else:
-        kind, body = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR, _neighbour(change, tunnel)
+        kind, body = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR, _encode_neighbour(change, tunnel)
     flags = REQUEST | ACK | (0 if change.after is None else REPLACE)
     return HEADER.pack(HEADER.size + len(body), kind, flags, 0, 0) + body
 
 
-def _route(network: str, via: str | None, tunnel: int) -> bytes:
+def _encode_route(network: str, via: str | None, tunnel: int) -> bytes:
     address, prefix = network.split("/")
     gateway, _, link = (via or "").partition(" ")
     scope, kind = (ANY_SCOPE, 0) if via is None else (UNIVERSE, UNICAST)
     body = ROUTE.pack(socket.AF_INET, int(prefix), 0, 0, MAIN_TABLE, PROTOCOL, scope, kind, ON_LINK if link else 0)
-    body += attribute(DESTINATION, socket.inet_aton(address))
-    body += attribute(GATEWAY, socket.inet_aton(gateway)) if gateway else b""
-    return body + (attribute(LINK, struct.pack("=i", tunnel)) if link else b"")
+    body += encode_attribute(DESTINATION, socket.inet_aton(address))
+    body += encode_attribute(GATEWAY, socket.inet_aton(gateway)) if gateway else b""
+    return body + (encode_attribute(LINK, struct.pack("=i", tunnel)) if link else b"")
 
 
-def _neighbour(change: Change[str], tunnel: int) -> bytes:
+def _encode_neighbour(change: Change[str], tunnel: int) -> bytes:
     if change.map == FORWARDS:
         body = NEIGHBOUR.pack(socket.AF_BRIDGE, tunnel, PERMANENT | NO_ARP, SELF, 0)
         address, hardware = change.after, change.key
     else:
         body = NEIGHBOUR.pack(socket.AF_INET, tunnel, PERMANENT, 0, 0)
         address, hardware = change.key, change.after or ""
-    body += attribute(ADDRESS, socket.inet_aton(address)) if address else b""
-    return body + (attribute(HARDWARE, bytes.fromhex(hardware.replace(":", ""))) if hardware else b"")
+    body += encode_attribute(ADDRESS, socket.inet_aton(address)) if address else b""
+    return body + (encode_attribute(HARDWARE, bytes.fromhex(hardware.replace(":", ""))) if hardware else b"")

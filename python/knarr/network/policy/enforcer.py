@@ -20,7 +20,7 @@ from knarr.network.copy_limits import CopyLimit, deny_all, peer_fields, policy_f
 from knarr.network.elements import Elements
 from knarr.network.linux import kernel
 from knarr.network.nft import HINT, Nft, PolicyTable
-from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
 from knarr.network.policy.peer_watches import PeerWatches
 from knarr.network.policy.policies import Pod, parse_pod_at
 from knarr.network.policy.policy_state import State
@@ -116,7 +116,7 @@ class Enforcer:
         name = scope.name
 
         def put(pod: Object, _warn: Warn) -> bool:
-            self.peers.count_copies(scope, (pod["metadata"]["namespace"], pod["metadata"]["name"]))
+            self.peers.widen_if_duplicated(scope, (pod["metadata"]["namespace"], pod["metadata"]["name"]))
             return self._state.put_peer(name, pod)
 
         return Watch(
@@ -159,8 +159,8 @@ class Enforcer:
             return
         namespace = found[0].pod["metadata"]["namespace"]
         if new:
-            await self._catch_up(namespace)
-        if self.policies.informer.synced.is_set() and not self._is_needed():
+            await self._wait_for_policies(namespace)
+        if self.policies.informer.synced.is_set() and not self._must_enforce():
             return
         sandboxes = {each.sandbox_id for each in found}
         applied = asyncio.Event()
@@ -177,18 +177,18 @@ class Enforcer:
         if unguarded and self._own_network and self._state.policies:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
 
-    async def _catch_up(self, namespace: str) -> None:
+    async def _wait_for_policies(self, namespace: str) -> None:
         """Wait until the policy watch has the namespace's policies. It may lag behind the pod watch, for example
         while it reconnects. Raises NetworkError."""
         backoff, obstacle = Backoff(0.02, 2.0), "the API server does not respond"
         try:
             async with asyncio.timeout(SECURE_SECONDS_MAX):
-                while obstacle := await self._missing_policy(namespace):  # noqa: ASYNC110 - it asks the server
+                while obstacle := await self._missing_policy_reason(namespace):  # noqa: ASYNC110 - it asks the server
                     await asyncio.sleep(backoff.next())
         except TimeoutError:
             raise NetworkError(f"network policies are not in force yet: {obstacle}") from None
 
-    async def _missing_policy(self, namespace: str) -> str:
+    async def _missing_policy_reason(self, namespace: str) -> str:
         """Why the watch may lack a policy of the namespace; "" if it has all."""
         try:
             listed = await self._client.list(NETWORK_POLICIES, namespace)
@@ -199,7 +199,7 @@ class Enforcer:
                 return f"the node has not received the policy {meta['name']}"
         return ""
 
-    def _is_needed(self) -> bool:
+    def _must_enforce(self) -> bool:
         if not self._state.policies:
             return False
         return self._own_network or not any(name.startswith(OTHER_ENFORCERS) for _, name in socket.if_nameindex())
@@ -208,13 +208,13 @@ class Enforcer:
         for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
             if not watch.informer.synced.is_set():
                 return f"the API server has not listed the {watch.informer.resource.plural}"
-        if self.peers.unlisted():
+        if self.peers.unsynced_scopes():
             return "the API server has not listed the pods that they name"
         return "the kernel has not accepted the rules; see the conditions of the Node"
 
     async def step(self) -> None:
         """Bring the kernel up to date, and release the pods that waited for it. Raises NftError, OSError."""
-        if needed := self._is_needed():
+        if needed := self._must_enforce():
             self._needs_pods.set()
             await self.namespaces.informer.synced.wait()
             await self.pods.informer.synced.wait()
@@ -224,7 +224,7 @@ class Enforcer:
         else:
             self._state.settle().forget_changes()
             self.peers.set_needed(set())
-            await asyncio.to_thread(self._remove)
+            await asyncio.to_thread(self._remove_tables)
         self._has_applied = True
         for applied in waiting:
             applied.set()
@@ -236,13 +236,13 @@ class Enforcer:
         while True:
             state.set_running(self._running_pods())
             state.set_lost_watches(self._lost_watches())
-            await run_in_turns(state.settle_round(starting))
+            await run_cooperatively(state.settle_round(starting))
             self.peers.set_needed(state.scopes)
             await self.peers.wait()
-            if self._has_applied or not self.peers.unlisted():
+            if self._has_applied or not self.peers.unsynced_scopes():
                 break
             await asyncio.sleep(1.0)
-        await run_in_turns(state.settle_peers())
+        await run_cooperatively(state.sync_peers())
         self._resume_timer.set(state.dirty)
         self.policies.report_conflicts(state.problems)
         ports = port_elements(self._local.attachments(), state.isolated)
@@ -272,6 +272,6 @@ class Enforcer:
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
         return touched
 
-    def _remove(self) -> None:
-        self._table.keep_removed()
-        self._ports.keep_removed()
+    def _remove_tables(self) -> None:
+        self._table.ensure_removed()
+        self._ports.ensure_removed()

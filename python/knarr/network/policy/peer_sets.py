@@ -23,7 +23,7 @@ GROWTH_TOLERATED = 1.25
 
 
 @dataclass(slots=True, eq=False)
-class _Set:
+class _PeerSet:
     source: PeerSelector | Port
     name: str
     members: set[PodKey] = field(default_factory=set)
@@ -40,10 +40,10 @@ class PeerSets:
         self.overgrown: set[str] = set()
         self._pods: dict[PodKey, Pod] = {}
         self._pods_in: dict[str, set[PodKey]] = {}
-        self._sets: dict[PeerSelector | Port, _Set] = {}
-        self._sets_for: dict[str, set[_Set]] = {}
+        self._sets: dict[PeerSelector | Port, _PeerSet] = {}
+        self._sets_for: dict[str, set[_PeerSet]] = {}
         """By the namespace of their members; "" for any."""
-        self._sets_of: dict[PodKey, set[_Set]] = {}
+        self._sets_of: dict[PodKey, set[_PeerSet]] = {}
         self._used: dict[str, set[PeerSelector | Port]] = {}
         self._member_counts: Counter[str] = Counter()
 
@@ -54,12 +54,12 @@ class PeerSets:
     def put_pod(self, key: PodKey, pod: Pod | None) -> None:
         if before := self._pods.pop(key, None):
             discard(self._pods_in, before.namespace, key)
-        old, new = self._sets_of.pop(key, set()), set[_Set]()
+        old, new = self._sets_of.pop(key, set()), set[_PeerSet]()
         if pod:
             self._pods[key] = pod
             self._pods_in.setdefault(pod.namespace, set()).add(key)
             candidates = (*self._sets_for.get("", ()), *self._sets_for.get(pod.namespace, ()))
-            if new := {each for each in candidates if self._contains(each.source, pod)}:
+            if new := {each for each in candidates if self._selects_pod(each.source, pod)}:
                 self._sets_of[key] = new
         for each in old - new:
             each.members.remove(key)
@@ -77,25 +77,27 @@ class PeerSets:
         sets = [
             (each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, PeerSelector)
         ]
-        before = [self._covers(source, name) for source, _ in sets]
+        before = [self._selects_namespace(source, name) for source, _ in sets]
         self.namespaces.pop(name, None)
         if labels is not None:
             self.namespaces[name] = labels
         changed = (
-            users for (source, users), old in zip(sets, before, strict=True) if self._covers(source, name) != old
+            users
+            for (source, users), old in zip(sets, before, strict=True)
+            if self._selects_namespace(source, name) != old
         )
         affected = set[str]().union(*changed)
         return affected, self._pods_in.get(name, set()) if affected else set()
 
-    def _covers(self, source: PeerSelector, namespace: str) -> bool:
+    def _selects_namespace(self, source: PeerSelector, namespace: str) -> bool:
         if source.namespaces is None:
             return source.namespace == namespace
         return namespace in self.namespaces and source.namespaces.matches(self.namespaces[namespace])
 
-    def _contains(self, source: PeerSelector | Port, pod: Pod) -> bool:
+    def _selects_pod(self, source: PeerSelector | Port, pod: Pod) -> bool:
         if isinstance(source, Port):
             return (source.name, source.protocol) in pod.ports
-        return source.pods.matches(pod.labels) and self._covers(source, pod.namespace)
+        return source.pods.matches(pod.labels) and self._selects_namespace(source, pod.namespace)
 
     def use(self, user: str, source: PeerSelector | Port) -> int:
         """Add a user to a set, creating the set if needed. Returns its number of members."""
@@ -106,10 +108,10 @@ class PeerSets:
             self._member_counts[user] += len(found.members)
         return len(found.members)
 
-    def _create(self, source: PeerSelector | Port) -> _Set:
-        made = self._sets[source] = _Set(source, source.set_name)
+    def _create(self, source: PeerSelector | Port) -> _PeerSet:
+        made = self._sets[source] = _PeerSet(source, source.set_name)
         self._sets_for.setdefault(_namespace_of(source), set()).add(made)
-        made.members = {key for key in self._candidates(source) if self._contains(source, self._pods[key])}
+        made.members = {key for key in self._candidates(source) if self._selects_pod(source, self._pods[key])}
         for key in made.members:
             self._sets_of.setdefault(key, set()).add(made)
         self.changed |= made.members
@@ -117,7 +119,7 @@ class PeerSets:
 
     def _candidates(self, source: PeerSelector | Port) -> Iterator[PodKey]:
         for namespace in [own] if (own := _namespace_of(source)) else self._pods_in:
-            if isinstance(source, Port) or self._covers(source, namespace):
+            if isinstance(source, Port) or self._selects_namespace(source, namespace):
                 yield from self._pods_in.get(namespace, ())
 
     def keep_only(self, user: str, sources: set[PeerSelector | Port]) -> None:

@@ -46,7 +46,7 @@ class PeerWatches:
     def scopes(self) -> set[Scope]:
         return set(self._running)
 
-    def count_copies(self, scope: Scope, pod: Key) -> None:
+    def widen_if_duplicated(self, scope: Scope, pod: Key) -> None:
         """Widen the scope if too many watches deliver this pod."""
         similar = (each for other, each in self._running.items() if other.namespace == scope.namespace)
         # Allow twice the copies before widening to all pods, which costs the masters far more than one namespace.
@@ -65,7 +65,7 @@ class PeerWatches:
                 self._running[scope] = _ScopeWatch(self._create(scope), now, now)
             self._running[scope].used = now
         # Keep old watches until the new ones have listed their pods, or peers could lose access.
-        settled = not self.unlisted()
+        settled = not self.unsynced_scopes()
         for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].keep_priority):
             crowded = len(self._running) > 2 * SCOPES_MAX
             expired = now - self._running[scope].used >= UNUSED_SECONDS_MAX
@@ -82,14 +82,14 @@ class PeerWatches:
     def lost(self) -> set[Scope]:
         return {scope for scope, running in self._running.items() if running.watch.is_lost()}
 
-    def unlisted(self) -> list[Scope]:
+    def unsynced_scopes(self) -> list[Scope]:
         """Return the needed scopes whose first list is still pending."""
         watches = {scope: self._running[scope].watch for scope in self._needed}
         return [scope for scope, watch in watches.items() if not watch.informer.synced.is_set() and not watch.is_lost()]
 
     async def wait(self) -> None:
         """Wait a moment for the lists of new watches."""
-        for scope in self.unlisted():
+        for scope in self.unsynced_scopes():
             running = self._running[scope]
             if (left := running.started + LIST_SECONDS_MAX - time.monotonic()) > 0:
                 with suppress(TimeoutError):  # A late list triggers another round.

@@ -186,7 +186,7 @@ def parse_rule(rule: Object, peers: str, namespace: str) -> AllowRule:
         else:
             found.append(parse_peer(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
     if ranges:
-        found.append(IpBlocks(set_elements(ranges, IPv4Address)))
+        found.append(IpBlocks(format_set_elements(ranges, IPv4Address)))
     return AllowRule(tuple(found) if given else None, tuple(map(parse_policy_port, ports)) if ports else None)
 
 
@@ -312,11 +312,11 @@ def port_matches(rule: AllowRule) -> list[Match]:
         parts = merge_ranges(given)
         size = LISTED_PORTS_MAX if has_list or len(parts) >= LISTED_PORTS_MIN else 1
         for at in range(0, len(parts), size):
-            made.append((f"meta l4proto {protocol} th dport {{ {set_elements(parts[at : at + size], int)} }}",))
+            made.append((f"meta l4proto {protocol} th dport {{ {format_set_elements(parts[at : at + size], int)} }}",))
     return made
 
 
-def set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
+def format_set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
     """Ranges of ports or addresses in nftables' syntax."""
     return ", ".join(
         f"{kind(low)}" if low == high else f"{kind(low)}-{kind(high)}" for low, high in merge_ranges(ranges)

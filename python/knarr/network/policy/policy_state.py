@@ -118,7 +118,7 @@ class State:
         if changed := self._running ^ running.keys():
             for key, pod in self.pods.items():
                 if pod.address in changed:
-                    self._mark(key, pod, is_urgent=True)
+                    self._mark_dirty(key, pod, is_urgent=True)
         self._running = set(running)
 
     def set_lost_watches(self, watches: set[str]) -> None:
@@ -154,24 +154,24 @@ class State:
         moved = not (before and pod and (before.namespace, before.address) == (pod.namespace, pod.address))
         if before:
             del self.pods[key]
-            self._mark(key, before, moved)
+            self._mark_dirty(key, before, moved)
             if before.here:
                 discard(self._here, before.namespace, key)
         if pod:
             self.pods[key] = pod
-            self._mark(key, pod, moved)
+            self._mark_dirty(key, pod, moved)
             if pod.here:
                 self._here.setdefault(pod.namespace, set()).add(key)
         return True
 
-    def _mark(self, key: PodKey, pod: Pod, is_urgent: bool) -> None:
+    def _mark_dirty(self, key: PodKey, pod: Pod, is_urgent: bool) -> None:
         self._dirty_pods.add(key)
         if pod.here:
             self.dirty.add(pod.namespace)
             if is_urgent:
                 self._urgent.add(pod.namespace)
 
-    def _current(self, key: PodKey) -> Pod | None:
+    def _effective_pod(self, key: PodKey) -> Pod | None:
         """The pod with this key. A running sandbox overrides what the API says about its address."""
         pod = self.pods.get(key)
         return None if pod is None or (key[0] and pod.address in self._running) else pod
@@ -185,13 +185,13 @@ class State:
     def settle_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
         """Like `settle`, in short steps between which objects may change. Namespaces without time left stay
         dirty, except for the urgent ones."""
-        yield from self.settle_peers()
+        yield from self.sync_peers()
         self._urgent.update(self.dirty.intersection(urgent))
         due = [each for each in self.dirty if each in self._urgent or not self.pacer.delay(each)]
-        yield from self._settle_namespaces(due)
-        yield from self._settle_members()
+        yield from self._sync_namespaces(due)
+        yield from self._sync_members()
 
-    def settle_peers(self) -> Iterator[None]:
+    def sync_peers(self) -> Iterator[None]:
         """Update the members of the sets. This is never delayed, because other namespaces' policies depend on it."""
         for name in list(self._new_labels):
             users, pods = self._sets.put_namespace(name, self._new_labels.pop(name))
@@ -200,34 +200,34 @@ class State:
             yield
         for key in list(self._dirty_pods):
             self._dirty_pods.remove(key)
-            self._sets.put_pod(key, None if _watch_of(key) in self._lost_watches else self._current(key))
-            yield from self._settle_namespaces(list(self._sets.overgrown))
+            self._sets.put_pod(key, None if _watch_of(key) in self._lost_watches else self._effective_pod(key))
+            yield from self._sync_namespaces(list(self._sets.overgrown))
             yield
-        yield from self._settle_members()
+        yield from self._sync_members()
 
-    def _settle_members(self) -> Iterator[None]:
+    def _sync_members(self) -> Iterator[None]:
         while self._sets.changed:
             key = self._sets.changed.pop()
             self.desired.put(key, self._sets.elements(key))
             yield
 
-    def _settle_namespaces(self, namespaces: list[str]) -> Iterator[None]:
+    def _sync_namespaces(self, namespaces: list[str]) -> Iterator[None]:
         for namespace in namespaces:
             for marked in (self.dirty, self._urgent, self._sets.overgrown):
                 marked.discard(namespace)
             try:
-                yield from self.pacer.charging_steps(namespace, self._settle_namespace(namespace))
+                yield from self.pacer.charging_steps(namespace, self._sync_namespace(namespace))
             except BaseException:
                 self.dirty.add(namespace)
                 raise
         if namespaces:
             self.scopes = reduce_scopes(scope for each in self._applied.values() for scope in each.scopes)
 
-    def _settle_namespace(self, namespace: str) -> Iterator[None]:
+    def _sync_namespace(self, namespace: str) -> Iterator[None]:
         policies = dict(sorted(self.policies.get(namespace, {}).items(), key=lambda each: (each[1].created, each[0])))
-        pods = list(filter(None, map(self._current, sorted(self._here.get(namespace, ())))))
+        pods = list(filter(None, map(self._effective_pod, sorted(self._here.get(namespace, ())))))
         groups = yield from _group_pods(pods, policies)
-        applied = yield from self._admit(namespace, policies, groups)
+        applied = yield from self._admit_policies(namespace, policies, groups)
         before, made = self._applied.get(namespace, _NamespaceState()), Elements({s.set_name: {} for s in applied.sets})
         needed: set[tuple[str, AllowRule]] = set()
         common: dict[str, str] = {}
@@ -244,7 +244,7 @@ class State:
             made.maps.setdefault(direction, {}).update(dict.fromkeys(addresses, f"jump {name}"))
             made.maps.setdefault("itself", {}).update({f"{address} . {address}": "" for address in addresses})
             yield
-        applied.scopes = yield from self._scopes(needed, applied.sets)
+        applied.scopes = yield from self._required_scopes(needed, applied.sets)
         applied.chains, applied.isolated = made.chains, set(made.maps.get(INGRESS, ()))
         self.pacer.charge(namespace, WATCH_CPU_SECONDS * len(applied.scopes - before.scopes))
         if applied.sets != before.sets:
@@ -257,7 +257,7 @@ class State:
         if groups:
             self._applied[namespace] = applied
 
-    def _admit(
+    def _admit_policies(
         self, namespace: str, policies: dict[str, Policy], groups: Groups
     ) -> Generator[None, None, _NamespaceState]:
         """Find out which policies fit into the namespace's share, and fill their sets."""
@@ -292,7 +292,7 @@ class State:
             yield
         return applied
 
-    def _scopes(
+    def _required_scopes(
         self, rules: set[tuple[str, AllowRule]], sets: set[PeerSelector | Port]
     ) -> Generator[None, None, set[Scope]]:
         for direction, rule in rules:

@@ -42,7 +42,7 @@ def is_eligible(node: Mapping[str, Any]) -> bool:
     return not node.get("metadata", {}).get("deletionTimestamp") and all(t.get("key") != DELETION_TAINT for t in taints)
 
 
-def local_endpoints(backends: Backends) -> int:
+def count_local_endpoints(backends: Backends) -> int:
     """How many ready endpoints are on this node."""
     slices = backends.slices.values()
     return len({each.address for part in slices for each in part.endpoints if each.local and each.ready})
@@ -118,14 +118,16 @@ class HealthPorts:
         for port in ports - self.servers.keys():
             host = "127.0.0.1" if port == self.status_port else None
             try:
-                self.servers[port] = await asyncio.start_server(self._serve(port), host, port, limit=REQUEST_BYTES_MAX)
+                self.servers[port] = await asyncio.start_server(
+                    self._connection_handler(port), host, port, limit=REQUEST_BYTES_MAX
+                )
                 self.refused.discard(port)
             except OSError as error:
                 if port not in self.refused:
                     log.error("could not open a health check port: port=%d error=%s", port, error)
                 self.refused.add(port)
 
-    def _serve(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
+    def _connection_handler(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             # The client may leave or send no request, and the Service may just have gone.
             failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
@@ -146,11 +148,19 @@ class HealthPorts:
             (namespace, name), endpoints = self.counts[port]
             service = {"namespace": namespace, "name": name}
             body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}
-            return _encode(_status(healthy and endpoints > 0), body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}")
+            return _encode_json_response(
+                _health_status(healthy and endpoints > 0), body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}"
+            )
         body = {"lastUpdated": self.updated, "currentTime": _now(), "healthy": healthy}
         if path == b"/healthz":
-            return _encode(_status(healthy and self.eligible), body | {"nodeEligible": self.eligible})
-        return _encode(_status(healthy), body) if path == b"/livez" else _encode(HTTPStatus.NOT_FOUND, {})
+            return _encode_json_response(
+                _health_status(healthy and self.eligible), body | {"nodeEligible": self.eligible}
+            )
+        return (
+            _encode_json_response(_health_status(healthy), body)
+            if path == b"/livez"
+            else _encode_json_response(HTTPStatus.NOT_FOUND, {})
+        )
 
 
 def _status_response(path: bytes) -> bytes:
@@ -166,11 +176,11 @@ def _now() -> str:
     return format_time(datetime.now(UTC))
 
 
-def _status(good: bool) -> HTTPStatus:
+def _health_status(good: bool) -> HTTPStatus:
     return HTTPStatus.OK if good else HTTPStatus.SERVICE_UNAVAILABLE
 
 
-def _encode(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
+def _encode_json_response(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
     return _encode_text(status, "application/json", json.dumps(content, indent=4), *headers)
 
 

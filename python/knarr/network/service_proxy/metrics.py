@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from knarr.kits.prometheus import Histogram, exponential
+from knarr.kits.prometheus import Histogram, exponential_buckets
 from knarr.kits.text.timestamps import parse_time
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
@@ -19,7 +19,7 @@ _FAMILY: Final = "IPv4"
 SYNC: Final = Histogram(
     "kubeproxy_sync_proxy_rules_duration_seconds",
     "Time to bring the rules of Services up to date.",
-    exponential(0.001, 2, 15),
+    exponential_buckets(0.001, 2, 15),
     "ip_family",
 )
 PROGRAMMING: Final = Histogram(

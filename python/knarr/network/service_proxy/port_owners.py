@@ -101,10 +101,12 @@ class PortOwners:
     def denied(self, service: Service) -> dict[Socket, str]:
         """The ports that the Service does not get, each with its owner."""
         return {
-            socket: user for rank, socket in _requested_sockets(service) if (user := self._user(service, rank, socket))
+            socket: user
+            for rank, socket in _requested_sockets(service)
+            if (user := self._conflicting_owner(service, rank, socket))
         }
 
-    def _user(self, service: Service, rank: str, socket: Socket) -> str:
+    def _conflicting_owner(self, service: Service, rank: str, socket: Socket) -> str:
         address, protocol, port = socket
         if self._claims.get("", socket.key) != service.key:
             return "another Service"
@@ -122,13 +124,13 @@ class PortOwners:
             return CLUSTER
         if address not in self._own:
             return ""
-        if user := self._host_user(socket):
+        if user := self._host_owner(socket):
             return user
         if not self._host.host_ports.isdisjoint((socket, anywhere)):
             return "a pod"
         return "" if self._claims.get("", anywhere.key) in (None, service.key) else "another Service"
 
-    def _host_user(self, socket: Socket) -> str:
+    def _host_owner(self, socket: Socket) -> str:
         if socket[1:] in self._reserved:
             return CLUSTER
         return "" if self._host.listeners.isdisjoint((socket, socket._replace(address=""))) else PROGRAM
@@ -138,7 +140,7 @@ class PortOwners:
         used = self._reserved | {each[1:] for each in self._host.listeners}
         for wanted in sorted(each for each in self._host.host_ports if each[1:] in used):
             for address in sorted(self._own & {wanted.address} if wanted.address else self._own):
-                if user := self._host_user(socket := wanted._replace(address=address)):
+                if user := self._host_owner(socket := wanted._replace(address=address)):
                     yield wanted, socket, user
 
 

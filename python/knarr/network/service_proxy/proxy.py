@@ -20,7 +20,7 @@ from knarr.kits.system.memory_limit import memory_limit
 from knarr.kits.tasks import Latch
 from knarr.network.copy_limits import CopyLimit, service_fields, slice_fields
 from knarr.network.nft import HINT, ServiceTable
-from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.reconcile import reconcile
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible
@@ -149,7 +149,9 @@ class Proxy:
             self._scanner.report(state.set_host(host), self._record)
             state.unscanned.clear()
         # The first round is not paced: it replaces the previous process's table, so it must have all Services.
-        await run_in_turns(state.settle_all(self.names) if is_first else state.settle_round(self.names, self.pacer))
+        await run_cooperatively(
+            state.settle_all(self.names) if is_first else state.settle_round(self.names, self.pacer)
+        )
         self.synced.set()
         self.services.report_conflicts(dict(state.problems))
         touched = await self.table.follow(state.desired)

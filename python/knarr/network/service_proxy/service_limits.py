@@ -41,7 +41,7 @@ class LimitedService(NamedTuple):
     omitted: tuple[str, ...] = ()  # the kinds of parts that were cut
 
 
-class _Costs:
+class _EntryCosts:
     """The cost of a Service's parts, in entries. `base` is the cost without endpoints."""
 
     def __init__(self, service: Service) -> None:
@@ -70,9 +70,9 @@ class _Costs:
         return entries
 
 
-def fit(service: Service, backends: Backends, entries_max: int) -> LimitedService:
+def trim_to_limit(service: Service, backends: Backends, entries_max: int) -> LimitedService:
     """Drop external addresses, ports and endpoints until the Service has at most `entries_max` entries."""
-    costs = _Costs(service)
+    costs = _EntryCosts(service)
     if (needed := costs.total(backends)) <= entries_max:
         return LimitedService(service, backends, needed, needed)
     room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
@@ -89,7 +89,7 @@ def fit(service: Service, backends: Backends, entries_max: int) -> LimitedServic
     cut = replace(cut, ports=service.ports[: int(room / (port_entries + 1 / DNS_PORTS_PER_ENTRY))])
     if not room:
         cut = replace(cut.with_external(()), affinity_seconds=0)
-    costs = _Costs(cut)
+    costs = _EntryCosts(cut)
     kept = _fit_endpoints(cut, backends, costs, entries_max - costs.base)
     parts = (
         ("external addresses", len(cut.external_addresses) < len(service.external_addresses)),
@@ -104,7 +104,7 @@ def _endpoint_count(backends: Backends) -> int:
     return sum(len(part.endpoints) for part in backends.slices.values())
 
 
-def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: int) -> Backends:
+def _fit_endpoints(service: Service, backends: Backends, costs: _EntryCosts, room: int) -> Backends:
     """Keep the endpoints that fit into `room` entries, preferring ready ones, and among them local ones."""
     names = {port.name for port in service.ports}
     parts = [part for _, part in sorted(backends.slices.items())]
@@ -120,7 +120,7 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: in
     return Backends({p.name: replace(p, endpoints=tuple(kept[p.name])) for p in parts if kept.get(p.name)})
 
 
-class Shares:
+class ServiceQuotas:
     """Divides each namespace's share among its Services. A Service keeps what it holds, and the others queue.
 
     Once all namespaces together hold `total`, each can still grow to `minimum`.

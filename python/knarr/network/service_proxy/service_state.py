@@ -15,15 +15,15 @@ from knarr.kits.tasks import describe_error
 from knarr.network.elements import DesiredState, Elements, Numbering, service_elements
 from knarr.network.linux.listeners import Socket
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, Pacer
-from knarr.network.service_proxy.health import local_endpoints
+from knarr.network.service_proxy.health import count_local_endpoints
 from knarr.network.service_proxy.port_owners import Host, Port, PortOwners, denial_message
 from knarr.network.service_proxy.service_limits import (
     ENTRIES_MAX,
     NAMESPACE_ENTRIES_MAX,
     NAMESPACE_ENTRIES_MIN,
     NAMESPACE_HEALTH_PORTS_MAX,
-    Shares,
-    fit,
+    ServiceQuotas,
+    trim_to_limit,
 )
 from knarr.network.services import Backends, Key, Service, Slice, parse_service, parse_slice
 from knarr.network.values import Warn
@@ -65,32 +65,34 @@ class State:
     desired: DesiredState = field(default_factory=DesiredState)
     zone: str = ""
     pod_ranges: list[IPv4Network] = field(default_factory=list)
-    _entries: Shares = field(init=False)
-    _health_ports: Shares = field(default_factory=lambda: Shares(NAMESPACE_HEALTH_PORTS_MAX))
+    _entries: ServiceQuotas = field(init=False)
+    _health_ports: ServiceQuotas = field(default_factory=lambda: ServiceQuotas(NAMESPACE_HEALTH_PORTS_MAX))
     _owners: PortOwners = field(init=False)
 
     def __post_init__(self) -> None:
-        self._entries = Shares(NAMESPACE_ENTRIES_MAX, self.entries_max, NAMESPACE_ENTRIES_MIN)
+        self._entries = ServiceQuotas(NAMESPACE_ENTRIES_MAX, self.entries_max, NAMESPACE_ENTRIES_MIN)
         self._owners = PortOwners(self.node, self.reserved)
 
     def set_zone(self, zone: str) -> None:
         if zone != self.zone:
             self.zone = zone
-            self._mark(self.services)
+            self._mark_dirty(self.services)
 
     def set_pod_ranges(self, ranges: list[IPv4Network]) -> None:
         if ranges != self.pod_ranges:
             self.pod_ranges = ranges
-            self._mark(self.exposed)
+            self._mark_dirty(self.exposed)
 
     def set_node(self, name: str, addresses: Iterable[str]) -> None:
-        self._mark_users(self._owners.set_node(name, frozenset(each for each in addresses if ":" not in each)))
+        self._mark_address_users_dirty(
+            self._owners.set_node(name, frozenset(each for each in addresses if ":" not in each))
+        )
 
     def set_host(self, host: Host) -> dict[Socket, str]:
         """Store a new scan of the host. Returns a message for each hostPort that is denied."""
         addresses, services = self._owners.set_host(host)
-        self._mark_users(addresses)
-        self._mark(services)
+        self._mark_address_users_dirty(addresses)
+        self._mark_dirty(services)
         denied = list(self._owners.denied_host_ports())
         self.desired.put((), Elements({"host_owned": {socket.key: "" for _, socket, _ in denied}} if denied else {}))
         return {wanted: f"host {denial_message(socket, user)}" for wanted, socket, user in denied}
@@ -113,17 +115,19 @@ class State:
             self.services[key] = service
         self.exposed.discard(key)
         self.unscanned.discard(key)
-        self._mark([key])
+        self._mark_dirty([key])
         _update_index(self.external_users, key, old.external_addresses, new.external_addresses)
         # A Service's cluster address also decides whether others may have it as an external one.
-        self._mark_users(_update_index(self.cluster_users, key, old.cluster_addresses, new.cluster_addresses))
+        self._mark_address_users_dirty(
+            _update_index(self.cluster_users, key, old.cluster_addresses, new.cluster_addresses)
+        )
 
-    def _mark(self, keys: Iterable[Key]) -> None:
+    def _mark_dirty(self, keys: Iterable[Key]) -> None:
         for key in keys:
             self.dirty.setdefault(key[0], OrderedDict())[key] = None
 
-    def _mark_users(self, addresses: Iterable[str]) -> None:
-        self._mark(key for address in addresses for key in self.external_users.get(address, ()))
+    def _mark_address_users_dirty(self, addresses: Iterable[str]) -> None:
+        self._mark_dirty(key for address in addresses for key in self.external_users.get(address, ()))
 
     def put_slice(self, item: Object, warn: Warn) -> None:
         new = parse_slice(item, self.node, warn)
@@ -138,7 +142,7 @@ class State:
         if new.service:
             owner = (new.namespace, new.service)
             self.backends.setdefault(owner, Backends()).slices[new.name] = new
-            self._mark([owner])
+            self._mark_dirty([owner])
 
     def remove_slice(self, key: Key) -> None:
         old = self.slices.pop(key, None)
@@ -150,7 +154,7 @@ class State:
             behind.slices.pop(old.name, None)
             if not behind.slices:
                 del self.backends[owner]
-        self._mark([owner])
+        self._mark_dirty([owner])
 
     def settle(self, names: DnsRecords | None) -> DesiredState:
         """Process all changed Services at once; returns the elements of all Services."""
@@ -165,7 +169,7 @@ class State:
             keys = [key for queue in self.dirty.values() for key in queue]
             for key in sorted(keys, key=lambda key: (self.services[key].created if key in self.services else "", key)):
                 del self.dirty[key[0]][key]
-                self._settle(key, names)
+                self._sync_service(key, names)
                 yield
         self.dirty = {namespace: queue for namespace, queue in self.dirty.items() if queue}
 
@@ -177,20 +181,20 @@ class State:
                 if next(iter(queue)) in self.unscanned:
                     break
                 with pacer.charging(namespace):
-                    changed = self._settle(queue.popitem(last=False)[0], names)
+                    changed = self._sync_service(queue.popitem(last=False)[0], names)
                 pacer.charge(namespace, changed * ELEMENT_CPU_SECONDS)
                 yield
             if not queue:
                 del self.dirty[namespace]
 
-    def _settle(self, key: Key, names: DnsRecords | None) -> int:
+    def _sync_service(self, key: Key, names: DnsRecords | None) -> int:
         """Recompute one Service, and return the number of changed elements."""
         problems: list[str] = []
         elements = Elements()
         self.checked.pop(key, None)
         try:
             if service := self.services.get(key):
-                elements = self._elements(service, names, problems.append)
+                elements = self._build_elements(service, names, problems.append)
             else:
                 self._release(key, names)
         except Exception as error:
@@ -203,16 +207,18 @@ class State:
 
     def _release(self, key: Key, names: DnsRecords | None) -> None:
         self.numbering.pop(key, None)
-        self._mark([*self._owners.claim(key, None), *self._entries.hold(key, 0), *self._health_ports.hold(key, 0)])
+        self._mark_dirty(
+            [*self._owners.claim(key, None), *self._entries.hold(key, 0), *self._health_ports.hold(key, 0)]
+        )
         if names:
             names.remove(key)
 
-    def _elements(self, service: Service, names: DnsRecords | None, warn: Warn) -> Elements:
+    def _build_elements(self, service: Service, names: DnsRecords | None, warn: Warn) -> Elements:
         key = service.key
-        service, behind = self._within_limits(self._with_usable_addresses(service, warn), warn)
+        service, behind = self._apply_entry_limits(self._with_usable_addresses(service, warn), warn)
         if names:
             names.put(service, behind)
-        self._mark(self._owners.claim(key, service))
+        self._mark_dirty(self._owners.claim(key, service))
         if denied := self._owners.denied(service):
             warn(denial_message(*min(denied.items())))
         is_checked = service.has_rules and service.health_port and ("", "tcp", service.health_port) not in denied
@@ -225,22 +231,22 @@ class State:
         if not service.external_addresses:
             return service
         here = [each for each in service.external_addresses if ":" not in each and not self._owners.is_other_node(each)]
-        if taken := {address: use for address in here if (use := self._other_use(address, service))}:
+        if taken := {address: use for address in here if (use := self._address_conflict(address, service))}:
             warn("the external address {} is {} and is ignored".format(*min(taken.items())))
         return service.with_external(each for each in here if each not in taken)
 
-    def _other_use(self, address: str, service: Service) -> str:
+    def _address_conflict(self, address: str, service: Service) -> str:
         if address in self.answered_here or any(other != service.key for other in self.cluster_users.get(address, ())):
             return "another Service's cluster IP"
         if address not in service.balancers and any(IPv4Address(address) in each for each in self.pod_ranges):
             return "in the range of the pods"
         return ""
 
-    def _within_limits(self, service: Service, warn: Warn) -> tuple[Service, Backends]:
+    def _apply_entry_limits(self, service: Service, warn: Warn) -> tuple[Service, Backends]:
         key = service.key
         available = min(self._entries.available(key), ENTRIES_MAX)
-        fitted = fit(service, self.backends.get(key, Backends()), available)
-        self._mark(self._entries.hold(key, fitted.entries, available < min(fitted.needed, ENTRIES_MAX)))
+        fitted = trim_to_limit(service, self.backends.get(key, Backends()), available)
+        self._mark_dirty(self._entries.hold(key, fitted.entries, available < min(fitted.needed, ENTRIES_MAX)))
         if fitted.omitted:
             own = f"its addresses, ports and endpoints multiply to more than {ENTRIES_MAX} entries"
             shared = f"the Services of its namespace need more than {NAMESPACE_ENTRIES_MAX} entries"
@@ -252,11 +258,11 @@ class State:
 
     def _set_health_check(self, key: Key, port: int, behind: Backends, warn: Warn) -> None:
         must_wait = bool(port) and not self._health_ports.available(key)
-        self._mark(self._health_ports.hold(key, bool(port), must_wait))
+        self._mark_dirty(self._health_ports.hold(key, bool(port), must_wait))
         if must_wait:
             warn(f"its healthCheckNodePort is ignored: a namespace may have {NAMESPACE_HEALTH_PORTS_MAX}")
         elif port:
-            self.checked[key] = port, local_endpoints(behind)
+            self.checked[key] = port, count_local_endpoints(behind)
 
 
 def _update_index(users: dict[str, list[Key]], key: Key, before: Iterable[str], after: Iterable[str]) -> set[str]:

@@ -69,7 +69,7 @@ impl Checker<'_> {
         self.types[id.index()].clone().unwrap_or(Type::Error)
     }
 
-    fn new_param(&mut self) -> Type {
+    fn fresh_type_param(&mut self) -> Type {
         self.params += 1;
         Type::Param(Param::Number(self.params - 1))
     }
@@ -101,7 +101,7 @@ impl Checker<'_> {
                     let t = self.unwrap_optional(element.value, t, element.optional);
                     joined = Some(self.join_types(joined, t));
                 }
-                Type::list(joined.unwrap_or_else(|| self.new_param()))
+                Type::list(joined.unwrap_or_else(|| self.fresh_type_param()))
             }
             Node::Map(entries) => {
                 let (mut keys, mut values) = (None, None);
@@ -112,8 +112,8 @@ impl Checker<'_> {
                     let value = self.unwrap_optional(entry.value, value, entry.optional);
                     values = Some(self.join_types(values, value));
                 }
-                let key = keys.unwrap_or_else(|| self.new_param());
-                Type::map(key, values.unwrap_or_else(|| self.new_param()))
+                let key = keys.unwrap_or_else(|| self.fresh_type_param());
+                Type::map(key, values.unwrap_or_else(|| self.fresh_type_param()))
             }
             Node::Message(name) => self.report_undeclared(id, &name),
             Node::Fold(fold) => self.check_fold(&fold),
@@ -165,7 +165,7 @@ impl Checker<'_> {
         let result = match &t {
             Type::Map(pair) => pair.1.clone(),
             Type::Object(name, decl) => match decl.field(field) {
-                Some(found) => found.decl.type_named(&format!("{name}.{field}")),
+                Some(found) => found.decl.to_cel_type(&format!("{name}.{field}")),
                 None => {
                     self.report(id, format!("undefined field '{field}'"));
                     Type::Error
@@ -209,7 +209,7 @@ impl Checker<'_> {
         }
         let plain = function.strip_prefix('.').unwrap_or(function);
         let Some(target) = target else {
-            return match signatures::find(plain) {
+            return match signatures::find_overloads(plain) {
                 Some(overloads) => self.resolve_overload(id, plain, overloads, None, args),
                 None => self.report_undeclared(id, function),
             };
@@ -217,14 +217,14 @@ impl Checker<'_> {
         // `sets.contains(a, b)` is a function with a dot in its name, not a method of `sets`.
         if let Some(prefix) = self.ast.qualified_name(target) {
             let name = format!("{}.{function}", prefix.strip_prefix('.').unwrap_or(&prefix));
-            if let Some(overloads) = signatures::find(&name) {
+            if let Some(overloads) = signatures::find_overloads(&name) {
                 let call = Node::Call { function: name.as_str().into(), target: None, args: args.to_vec() };
                 self.ast.replace(id, call);
                 return self.resolve_overload(id, &name, overloads, None, args);
             }
         }
         self.check(target);
-        match signatures::find(function) {
+        match signatures::find_overloads(function) {
             Some(overloads) => self.resolve_overload(id, function, overloads, Some(target), args),
             None => self.report_undeclared(id, function),
         }
@@ -255,7 +255,7 @@ impl Checker<'_> {
             // Each call gets fresh type parameters.
             let mut fresh = Substitution::default();
             for letter in &overload.type_params {
-                fresh.set(Param::Letter(*letter), self.new_param());
+                fresh.set(Param::Letter(*letter), self.fresh_type_param());
             }
             let expected: Vec<Type> = overload.args.iter().map(|t| fresh.resolve(t, false)).collect();
             if !self.substitution.unify(&given.iter().zip(&expected).collect::<Vec<_>>()) {

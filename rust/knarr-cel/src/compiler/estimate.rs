@@ -5,7 +5,7 @@ use crate::compiler::check::TypeInfo;
 use crate::compiler::types::Type;
 use crate::library::signatures::CostRule;
 use crate::schema::{Decl, Kind};
-use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
+use crate::syntax::ast::{Ast, Fold, Id, Literal, MacroForm, Node};
 use knarr_value::Str;
 
 const READ_COST: f64 = 0.1;
@@ -46,7 +46,7 @@ impl Range {
 
 /// One step of a path into a variable. A path starts with `Root`, the variable itself.
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+enum PathStep {
     Root,
     Field(Str),
     /// Elements of a list, or values of a map.
@@ -55,7 +55,7 @@ enum Step {
     Indices,
 }
 
-type Path = Vec<Step>;
+type Path = Vec<PathStep>;
 
 /// The size bounds of the entries of a list or map.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ struct EntrySizes {
     values: Range,
 }
 
-struct Local {
+struct LocalVariable {
     name: Str,
     path: Path,
     size: Option<Range>,
@@ -76,7 +76,7 @@ struct Estimator<'a> {
     ast: &'a Ast,
     checked: &'a TypeInfo,
     root: &'a Decl,
-    locals: Vec<Local>,
+    locals: Vec<LocalVariable>,
     costs: Vec<Option<Range>>,
     paths: Vec<Path>,
     sizes: Vec<Option<Range>>,
@@ -96,43 +96,43 @@ pub fn estimate(ast: &Ast, root: Id, checked: &TypeInfo, decl: &Decl) -> Range {
         sizes: vec![None; n],
         entries: vec![None; n],
     };
-    estimate.cost(root)
+    estimate.estimate_cost(root)
 }
 
 impl Estimator<'_> {
-    fn cost(&mut self, id: Id) -> Range {
+    fn estimate_cost(&mut self, id: Id) -> Range {
         if let Some(cost) = self.costs[id.index()] {
             return cost;
         }
         let cost = match self.ast.node(id).clone() {
             Node::Invalid | Node::Message(_) | Node::Literal(_) => Range::exactly(0),
             Node::TypeName(_) => {
-                self.paths[id.index()] = vec![Step::Root];
+                self.paths[id.index()] = vec![PathStep::Root];
                 Range::exactly(1)
             }
             Node::Ident(name) => {
-                self.paths[id.index()] = match self.local(&name) {
+                self.paths[id.index()] = match self.find_local(&name) {
                     Some(local) => local.path.clone(),
-                    None => vec![Step::Root],
+                    None => vec![PathStep::Root],
                 };
                 Range::exactly(1)
             }
-            Node::Select { operand, test: true, .. } => self.cost(operand),
+            Node::Select { operand, test: true, .. } => self.estimate_cost(operand),
             Node::Select { operand, field, .. } => {
-                let cost = self.cost(operand);
+                let cost = self.estimate_cost(operand);
                 let lookup = matches!(
                     self.checked.type_of(operand),
                     Type::Map(_) | Type::Object(..) | Type::Struct(_) | Type::Param(_)
                 );
-                self.paths[id.index()] = self.path_to(operand, Step::Field(field));
+                self.paths[id.index()] = self.child_path(operand, PathStep::Field(field));
                 cost.plus(Range::exactly(lookup.into()))
             }
             Node::List(elements) => {
                 let mut values = Range { min: if elements.is_empty() { 0 } else { u64::MAX }, max: 0 };
                 let mut cost = Range::exactly(10);
                 for element in elements {
-                    cost = cost.plus(self.cost(element.value));
-                    values = values.union(self.size(element.value));
+                    cost = cost.plus(self.estimate_cost(element.value));
+                    values = values.union(self.estimate_size(element.value));
                 }
                 self.entries[id.index()] = Some(EntrySizes { list: true, keys: Range::exactly(1), values });
                 cost
@@ -142,50 +142,50 @@ impl Estimator<'_> {
                 let (mut keys, mut values) = (none, none);
                 let mut cost = Range::exactly(30);
                 for entry in entries {
-                    cost = cost.plus(self.cost(entry.key)).plus(self.cost(entry.value));
-                    keys = keys.union(self.size(entry.key));
-                    values = values.union(self.size(entry.value));
+                    cost = cost.plus(self.estimate_cost(entry.key)).plus(self.estimate_cost(entry.value));
+                    keys = keys.union(self.estimate_size(entry.key));
+                    values = values.union(self.estimate_size(entry.value));
                 }
                 self.entries[id.index()] = Some(EntrySizes { list: false, keys, values });
                 cost
             }
             Node::Call { function, target, args } => self.estimate_call(id, &function, target, &args),
-            Node::Fold(fold) if matches!(fold.form, Form::Bind { .. }) => self.estimate_bind(id, &fold),
+            Node::Fold(fold) if matches!(fold.form, MacroForm::Bind { .. }) => self.estimate_bind(id, &fold),
             Node::Fold(fold) => self.estimate_fold(id, &fold),
         };
         self.costs[id.index()] = Some(cost);
         cost
     }
 
-    fn local(&self, name: &str) -> Option<&Local> {
+    fn find_local(&self, name: &str) -> Option<&LocalVariable> {
         self.locals.iter().rev().find(|local| local.name == name)
     }
 
     fn path(&self, id: Id) -> Path {
         match self.ast.node(id) {
-            Node::Ident(name) if self.local(name).is_some() => {
-                self.local(name).map_or_else(Vec::new, |local| local.path.clone())
+            Node::Ident(name) if self.find_local(name).is_some() => {
+                self.find_local(name).map_or_else(Vec::new, |local| local.path.clone())
             }
             _ => self.paths[id.index()].clone(),
         }
     }
 
-    fn path_to(&self, id: Id, step: Step) -> Path {
+    fn child_path(&self, id: Id, step: PathStep) -> Path {
         let mut path = self.path(id);
         path.push(step);
         path
     }
 
     /// The size that the schema allows at a path.
-    fn declared_size(&self, path: &[Step]) -> Option<Range> {
+    fn declared_size(&self, path: &[PathStep]) -> Option<Range> {
         let (_, steps) = path.split_first()?;
         let mut decl = self.root;
         for step in steps {
             decl = match (step, &decl.kind) {
-                (Step::Items, Kind::List(inner, _) | Kind::Map(inner)) => inner,
+                (PathStep::Items, Kind::List(inner, _) | Kind::Map(inner)) => inner,
                 // Kubernetes has no length limit for keys and assumes that they are empty.
-                (Step::Keys, Kind::Map(_)) => return Some(Range::exactly(0)),
-                (Step::Field(name), _) => &decl.field(name).filter(|field| field.name.as_ref() == Some(name))?.decl,
+                (PathStep::Keys, Kind::Map(_)) => return Some(Range::exactly(0)),
+                (PathStep::Field(name), _) => &decl.field(name).filter(|field| field.name.as_ref() == Some(name))?.decl,
                 _ => return None,
             };
         }
@@ -216,39 +216,39 @@ impl Estimator<'_> {
             return Some(Range::exactly(1));
         }
         match self.ast.node(id) {
-            Node::Ident(name) => self.local(name).and_then(|local| local.size),
+            Node::Ident(name) => self.find_local(name).and_then(|local| local.size),
             _ => None,
         }
     }
 
-    fn size(&mut self, id: Id) -> Range {
+    fn estimate_size(&mut self, id: Id) -> Range {
         self.known_size(id).unwrap_or(UNKNOWN)
     }
 
-    fn entries_of(&self, id: Id) -> Option<EntrySizes> {
+    fn entry_sizes_of(&self, id: Id) -> Option<EntrySizes> {
         self.entries[id.index()].or_else(|| match self.ast.node(id) {
-            Node::Ident(name) => self.local(name).and_then(|local| local.entries),
+            Node::Ident(name) => self.find_local(name).and_then(|local| local.entries),
             _ => None,
         })
     }
 
     fn estimate_call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Range {
         if function == "dyn" {
-            let cost = self.cost(args[0]).plus(Range::exactly(1));
+            let cost = self.estimate_cost(args[0]).plus(Range::exactly(1));
             self.sizes[id.index()] = self.known_size(args[0]);
-            self.entries[id.index()] = self.entries_of(args[0]);
+            self.entries[id.index()] = self.entry_sizes_of(args[0]);
             return cost;
         }
         let costs: Vec<Range> = args
             .iter()
             .map(|arg| {
-                let cost = self.cost(*arg);
+                let cost = self.estimate_cost(*arg);
                 self.known_size(*arg);
                 cost
             })
             .collect();
         let of_args = costs.iter().fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
-        let of_target = target.map_or(Range::exactly(0), |target| self.cost(target));
+        let of_target = target.map_or(Range::exactly(0), |target| self.estimate_cost(target));
         let mut prices: Vec<CostRule> = self.checked.overloads(id).iter().map(|o| o.price).collect();
         if function == "_?._" {
             prices.push(CostRule::Unit);
@@ -259,8 +259,9 @@ impl Estimator<'_> {
             let (own, result) = match price {
                 CostRule::And | CostRule::Or => (Range { min: costs[0].min, max: of_args.max }, None),
                 CostRule::If => {
-                    let result = self.size(args[1]).union(self.size(args[2]));
-                    self.entries[id.index()] = union_entries(self.entries_of(args[1]), self.entries_of(args[2]));
+                    let result = self.estimate_size(args[1]).union(self.estimate_size(args[2]));
+                    self.entries[id.index()] =
+                        union_entries(self.entry_sizes_of(args[1]), self.entry_sizes_of(args[2]));
                     (costs[0].plus(costs[1].union(costs[2])), Some(result))
                 }
                 price => {
@@ -274,8 +275,8 @@ impl Estimator<'_> {
                 (size, result) => size.or(result),
             };
             if matches!(price, CostRule::IndexList | CostRule::IndexMap) {
-                size = self.entries_of(args[0]).map(|entries| entries.values);
-                self.paths[id.index()] = self.path_to(args[0], Step::Items);
+                size = self.entry_sizes_of(args[0]).map(|entries| entries.values);
+                self.paths[id.index()] = self.child_path(args[0], PathStep::Items);
             }
             if size.is_none() {
                 size = self.known_size(id);
@@ -296,9 +297,9 @@ impl Estimator<'_> {
         target: Option<Id>,
         args: &[Id],
     ) -> (Range, Option<Range>) {
-        let mut size = |at: usize| args.get(at).map_or(Range::exactly(0), |arg| self.size(*arg));
+        let mut size = |at: usize| args.get(at).map_or(Range::exactly(0), |arg| self.estimate_size(*arg));
         let (first, second) = (size(0), size(1));
-        let of_target = target.map_or(UNKNOWN, |target| self.size(target));
+        let of_target = target.map_or(UNKNOWN, |target| self.estimate_size(target));
         let one = Range::exactly(1);
         match price {
             CostRule::Equals if function == "_==_" && is_fixed_size(self.checked.type_of(args[0])) => (one, None),
@@ -308,7 +309,7 @@ impl Estimator<'_> {
             }
             CostRule::Add | CostRule::Concat => {
                 let size = first.plus(second);
-                if let Some(entries) = union_entries(self.entries_of(args[0]), self.entries_of(args[1])) {
+                if let Some(entries) = union_entries(self.entry_sizes_of(args[0]), self.entry_sizes_of(args[1])) {
                     self.entries[id.index()] = Some(entries);
                 }
                 (if price == CostRule::Add { one } else { size.scaled(READ_COST) }, Some(size))
@@ -372,7 +373,7 @@ impl Estimator<'_> {
     fn item_size(&self, list: Option<Id>) -> Range {
         let path = list.map_or_else(Vec::new, |list| self.path(list));
         // Only values that are read from a variable have a path.
-        let declared = if path.is_empty() { None } else { self.declared_size(&[path, vec![Step::Items]].concat()) };
+        let declared = if path.is_empty() { None } else { self.declared_size(&[path, vec![PathStep::Items]].concat()) };
         declared.unwrap_or(UNKNOWN)
     }
 
@@ -390,55 +391,55 @@ impl Estimator<'_> {
     }
 
     fn estimate_bind(&mut self, id: Id, fold: &Fold) -> Range {
-        let before = self.cost(fold.range).plus(self.cost(fold.init));
+        let before = self.estimate_cost(fold.range).plus(self.estimate_cost(fold.init));
         self.push_local(&fold.accumulator, fold.init);
-        let cost = before.plus(self.cost(fold.result));
+        let cost = before.plus(self.estimate_cost(fold.result));
         self.sizes[id.index()] = self.known_size(fold.result);
-        self.entries[id.index()] = self.entries_of(fold.result);
+        self.entries[id.index()] = self.entry_sizes_of(fold.result);
         self.locals.pop();
         cost
     }
 
     fn push_local(&mut self, name: &Str, value: Id) {
-        let local = Local {
+        let local = LocalVariable {
             name: name.clone(),
             path: self.path(value),
             size: self.known_size(value),
-            entries: self.entries_of(value),
+            entries: self.entry_sizes_of(value),
         };
         self.locals.push(local);
     }
 
     fn estimate_fold(&mut self, id: Id, fold: &Fold) -> Range {
-        let before = self.cost(fold.range).plus(self.cost(fold.init));
+        let before = self.estimate_cost(fold.range).plus(self.estimate_cost(fold.init));
         self.push_local(&fold.accumulator, fold.init);
-        let inside = self.entries_of(fold.range);
+        let inside = self.entry_sizes_of(fold.range);
         let list = inside.map_or(matches!(self.checked.type_of(fold.range), Type::List(_)), |entries| entries.list);
-        let keys = (if list { Step::Indices } else { Step::Keys }, inside.map(|entries| entries.keys));
-        let values = (Step::Items, inside.map(|entries| entries.values));
+        let keys = (if list { PathStep::Indices } else { PathStep::Keys }, inside.map(|entries| entries.keys));
+        let values = (PathStep::Items, inside.map(|entries| entries.values));
         // Kubernetes quirk: both paths share a Go slice, so the second overwrites the first unless the slice is full.
         let overwritten = !self.path(fold.range).len().is_power_of_two();
         let variables = match &fold.second {
-            Some(second) if overwritten => vec![(&fold.first, (Step::Items, keys.1)), (second, values)],
+            Some(second) if overwritten => vec![(&fold.first, (PathStep::Items, keys.1)), (second, values)],
             Some(second) => vec![(&fold.first, keys), (second, values)],
             None if list => vec![(&fold.first, values)],
             None => vec![(&fold.first, keys)],
         };
         let outside = self.locals.len();
         for (name, (step, size)) in variables {
-            let path = self.path_to(fold.range, step);
-            self.locals.push(Local { name: name.clone(), path, size, entries: None });
+            let path = self.child_path(fold.range, step);
+            self.locals.push(LocalVariable { name: name.clone(), path, size, entries: None });
         }
-        let round = self.cost(fold.condition).plus(self.cost(fold.step));
+        let round = self.estimate_cost(fold.condition).plus(self.estimate_cost(fold.step));
         self.locals.truncate(outside);
-        let after = self.cost(fold.result);
+        let after = self.estimate_cost(fold.result);
         self.locals.truncate(outside - 1);
-        let count = self.size(fold.range);
+        let count = self.estimate_size(fold.range);
         if let Node::Literal(_) = self.ast.node(fold.init) {
             self.sizes[id.index()] = self.known_size(fold.init);
         } else {
             self.sizes[id.index()] = Some(count);
-            self.entries[id.index()] = self.entries_of(fold.step);
+            self.entries[id.index()] = self.entry_sizes_of(fold.step);
         }
         before.plus(after).plus(count.times(round))
     }

@@ -7,13 +7,13 @@ use crate::library::numbers;
 use crate::library::signatures::{CostRule, Overload};
 use crate::runtime::cost;
 use crate::runtime::val::{OwnedMap, Text, Val};
-use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
+use crate::syntax::ast::{Ast, Fold, Id, Literal, MacroForm, Node};
 use knarr_value::Str;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 use regex::Regex;
 use std::cmp::Ordering;
 
-pub type Pair = Box<(Op, Op)>;
+pub type OperandPair = Box<(Op, Op)>;
 
 #[derive(Debug)]
 pub enum Op {
@@ -24,29 +24,29 @@ pub enum Op {
     Has(Box<Op>, Str),
     /// `a.?b`, and `a.b` if `a` is optional.
     OptionalSelect(Box<Op>, Str),
-    Index(Pair),
-    OptionalIndex(Pair),
+    Index(OperandPair),
+    OptionalIndex(OperandPair),
     Not(Box<Op>),
     And(Vec<Op>),
     Or(Vec<Op>),
     If(Box<[Op; 3]>),
     Equal {
-        sides: Pair,
+        sides: OperandPair,
         negated: bool,
     },
     Compare {
-        sides: Pair,
+        sides: OperandPair,
         accept: fn(Ordering) -> bool,
         price: CostRule,
     },
     Arithmetic {
-        sides: Pair,
-        function: Binary,
+        sides: OperandPair,
+        function: BinaryOperator,
         price: CostRule,
     },
     Negate(Box<Op>),
     In {
-        sides: Pair,
+        sides: OperandPair,
         price: CostRule,
     },
     /// Membership in a constant list.
@@ -56,7 +56,7 @@ pub enum Op {
         function: Function,
         args: Vec<Op>,
         price: CostRule,
-        guard: Guard,
+        guard: OverloadGuard,
     },
     /// A call whose second argument is a pattern. A constant pattern is compiled in advance.
     Regex {
@@ -64,18 +64,18 @@ pub enum Op {
         args: Vec<Op>,
         pattern: Option<Regex>,
         price: CostRule,
-        guard: Guard,
+        guard: OverloadGuard,
     },
     /// `target.check(verb)`
-    Authorize(Pair, Guard),
+    Authorize(OperandPair, OverloadGuard),
     Sum {
         list: Box<Op>,
         of: String,
-        guard: Guard,
+        guard: OverloadGuard,
     },
     /// `a.or(b)`, or `a.orValue(b)` if `value` is set.
     Otherwise {
-        sides: Pair,
+        sides: OperandPair,
         value: bool,
     },
     List(Vec<(Op, bool)>),
@@ -83,17 +83,17 @@ pub enum Op {
     Loop(Box<Loop>),
     /// `target.optMap(variable, body)`, or `optFlatMap` if `flat` is set.
     Bind {
-        sides: Pair,
+        sides: OperandPair,
         flat: bool,
         used: bool,
     },
 }
 
 /// The overloads to check at run time. Empty if the argument types are known statically.
-pub type Guard = Vec<&'static Overload>;
+pub type OverloadGuard = Vec<&'static Overload>;
 
 /// An arithmetic operator.
-pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::runtime::val::Result<Val<'a>>;
+pub type BinaryOperator = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::runtime::val::Result<Val<'a>>;
 
 #[derive(Debug)]
 pub struct Loop {
@@ -185,7 +185,7 @@ impl Planner<'_> {
         })
     }
 
-    fn plan_pair(&mut self, args: &[Id]) -> Result<Pair, String> {
+    fn plan_pair(&mut self, args: &[Id]) -> Result<OperandPair, String> {
         Ok(Box::new((self.plan(args[0])?, self.plan(args[1])?)))
     }
 
@@ -231,10 +231,10 @@ impl Planner<'_> {
                 }
             }
             "or" | "orValue" => Op::Otherwise { sides: self.plan_pair(args)?, value: function == "orValue" },
-            "check" => Op::Authorize(self.plan_pair(args)?, self.guard(id, args)),
+            "check" => Op::Authorize(self.plan_pair(args)?, self.overload_guard(id, args)),
             "sum" => {
                 let of = self.checked.type_of(id).name().to_owned();
-                Op::Sum { list: Box::new(self.plan(args[0])?), of, guard: self.guard(id, args) }
+                Op::Sum { list: Box::new(self.plan(args[0])?), of, guard: self.overload_guard(id, args) }
             }
             "matches" | "find" | "findAll" => self.plan_regex(id, function, args, price)?,
             "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
@@ -254,10 +254,16 @@ impl Planner<'_> {
 
     fn plan_function(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
         let price = cost::rule_for(self.checked.overloads(id));
-        Op::Call { name: function.into(), function: dispatch::find(function), args, price, guard: self.guard(id, ids) }
+        Op::Call {
+            name: function.into(),
+            function: dispatch::find_function(function),
+            args,
+            price,
+            guard: self.overload_guard(id, ids),
+        }
     }
 
-    fn guard(&self, id: Id, args: &[Id]) -> Guard {
+    fn overload_guard(&self, id: Id, args: &[Id]) -> OverloadGuard {
         let certain = args.iter().all(|arg| self.checked.type_of(*arg).is_static());
         if certain { Vec::new() } else { self.checked.overloads(id).to_vec() }
     }
@@ -267,7 +273,7 @@ impl Planner<'_> {
     }
 
     fn plan_regex(&mut self, id: Id, function: &str, args: &[Id], price: CostRule) -> PlanResult {
-        let guard = self.guard(id, args);
+        let guard = self.overload_guard(id, args);
         let args = self.plan_all(args)?;
         let pattern = match &args[1] {
             Op::Constant(Val::Str(pattern)) => Some(compile(pattern, COMPILED_BYTES_MAX)?),
@@ -280,7 +286,7 @@ impl Planner<'_> {
     fn optional_binding(ast: &Ast, branch: Id) -> Option<(&Fold, bool, bool)> {
         let bound = |id: Id, flat: bool| match ast.node(id) {
             Node::Fold(fold) => match fold.form {
-                Form::Bind { used } => Some((&**fold, used, flat)),
+                MacroForm::Bind { used } => Some((&**fold, used, flat)),
                 _ => None,
             },
             _ => None,
@@ -306,13 +312,13 @@ impl Planner<'_> {
 
     fn plan_fold(&mut self, fold: &Fold) -> PlanResult {
         let (kind, filter, body) = match fold.form {
-            Form::All(body) => (LoopKind::All, None, body),
-            Form::Exists(body) => (LoopKind::Exists, None, body),
-            Form::ExistsOne(body) => (LoopKind::ExistsOne, None, body),
-            Form::List { filter, value } => (LoopKind::List, filter, value),
-            Form::Map { filter, value } => (LoopKind::Map, filter, value),
-            Form::Entries { filter, value } => (LoopKind::Entries, filter, value),
-            Form::Bind { .. } => return Err("a binding stands alone".to_owned()),
+            MacroForm::All(body) => (LoopKind::All, None, body),
+            MacroForm::Exists(body) => (LoopKind::Exists, None, body),
+            MacroForm::ExistsOne(body) => (LoopKind::ExistsOne, None, body),
+            MacroForm::List { filter, value } => (LoopKind::List, filter, value),
+            MacroForm::Map { filter, value } => (LoopKind::Map, filter, value),
+            MacroForm::Entries { filter, value } => (LoopKind::Entries, filter, value),
+            MacroForm::Bind { .. } => return Err("a binding stands alone".to_owned()),
         };
         let range = self.plan(fold.range)?;
         let outside = self.variables.len();

@@ -217,7 +217,7 @@ impl Substitution {
     pub fn unify(&mut self, pairs: &[(&Type, &Type)]) -> bool {
         self.reset_steps();
         self.undo_log.clear();
-        let agreed = pairs.iter().all(|(a, b)| self.assign(a, b));
+        let agreed = pairs.iter().all(|(a, b)| self.unify_pair(a, b));
         while !agreed && let Some((param, before)) = self.undo_log.pop() {
             match before {
                 Some(before) => self.types.insert(param, before),
@@ -227,12 +227,12 @@ impl Substitution {
         agreed
     }
 
-    fn assign(&mut self, a: &Type, b: &Type) -> bool {
+    fn unify_pair(&mut self, a: &Type, b: &Type) -> bool {
         if !self.count_step(a) {
             return false;
         }
         if let Type::Param(param) = b {
-            match self.substitute(a, *param) {
+            match self.bind_param(a, *param) {
                 Some(valid) => return valid,
                 // Binding `b` to `a` would make a recursive type. If `a` is a parameter too, try the reverse.
                 None if !matches!(a, Type::Param(_)) => return false,
@@ -240,7 +240,7 @@ impl Substitution {
             }
         }
         if let Type::Param(param) = a {
-            return self.substitute(b, *param).unwrap_or(false);
+            return self.bind_param(b, *param).unwrap_or(false);
         }
         match (a, b) {
             _ if a.is_dyn_or_error() || b.is_dyn_or_error() => true,
@@ -255,14 +255,14 @@ impl Substitution {
                     | Type::Timestamp
             ),
             (Type::Type(_), Type::Type(_)) => true,
-            (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => self.assign(a, b),
-            (Type::Map(a), Type::Map(b)) => self.assign(&a.0, &b.0) && self.assign(&a.1, &b.1),
+            (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => self.unify_pair(a, b),
+            (Type::Map(a), Type::Map(b)) => self.unify_pair(&a.0, &b.0) && self.unify_pair(&a.1, &b.1),
             _ => a.equals(b, false),
         }
     }
 
     /// Binds the parameter to the type if they are compatible. Returns None if the type would be recursive.
-    fn substitute(&mut self, t: &Type, param: Param) -> Option<bool> {
+    fn bind_param(&mut self, t: &Type, param: Param) -> Option<bool> {
         if matches!(t, Type::Param(p) if *p == param) {
             return Some(true);
         }
@@ -270,42 +270,42 @@ impl Substitution {
             if t.equals(&known, false) {
                 return Some(true);
             }
-            if !self.assign(t, &known) {
+            if !self.unify_pair(t, &known) {
                 return Some(false);
             }
             let general = most_general(t, &known).clone();
-            if !self.mentions(&general, param) {
+            if !self.contains_param(&general, param) {
                 self.set(param, general);
             }
             return Some(true);
         }
-        if self.mentions(t, param) {
+        if self.contains_param(t, param) {
             return None;
         }
         self.set(param, t.clone());
         Some(true)
     }
 
-    fn mentions(&self, t: &Type, param: Param) -> bool {
+    fn contains_param(&self, t: &Type, param: Param) -> bool {
         match t {
             _ if !self.count_step(t) => true,
-            Type::Param(p) => *p == param || self.find(*p).is_some_and(|known| self.mentions(known, param)),
-            _ => t.type_arguments().into_iter().flatten().any(|part| self.mentions(part, param)),
+            Type::Param(p) => *p == param || self.find(*p).is_some_and(|known| self.contains_param(known, param)),
+            _ => t.type_arguments().into_iter().flatten().any(|part| self.contains_param(part, param)),
         }
     }
 }
 
 /// The less specific of two compatible types.
 pub fn most_general<'a>(a: &'a Type, b: &'a Type) -> &'a Type {
-    if covers(a, b) { a } else { b }
+    if is_at_least_as_general(a, b) { a } else { b }
 }
 
-fn covers(a: &Type, b: &Type) -> bool {
+fn is_at_least_as_general(a: &Type, b: &Type) -> bool {
     match (a, b) {
         (Type::Dyn | Type::Param(_), _) => true,
         (_, Type::Dyn | Type::Param(_)) => false,
-        (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => covers(a, b),
-        (Type::Map(a), Type::Map(b)) => covers(&a.0, &b.0) && covers(&a.1, &b.1),
+        (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => is_at_least_as_general(a, b),
+        (Type::Map(a), Type::Map(b)) => is_at_least_as_general(&a.0, &b.0) && is_at_least_as_general(&a.1, &b.1),
         (Type::Type(_), Type::Type(_)) => true,
         _ => a.equals(b, false),
     }
@@ -313,7 +313,7 @@ fn covers(a: &Type, b: &Type) -> bool {
 
 impl Decl {
     /// The CEL type of this declaration. An object type is called `name`; nested ones are named by their paths.
-    pub fn type_named(self: &Arc<Self>, name: &str) -> Type {
+    pub fn to_cel_type(self: &Arc<Self>, name: &str) -> Type {
         match &self.kind {
             Kind::Unknown | Kind::Dynamic | Kind::IntOrString => Type::Dyn,
             Kind::Bool => Type::Bool,
@@ -323,8 +323,8 @@ impl Decl {
             Kind::Bytes => Type::Bytes,
             Kind::Duration => Type::Duration,
             Kind::Date | Kind::DateTime => Type::Timestamp,
-            Kind::List(items, _) => Type::list(items.type_named(&format!("{name}.@idx"))),
-            Kind::Map(values) => Type::map(Type::Str, values.type_named(&format!("{name}.@elem"))),
+            Kind::List(items, _) => Type::list(items.to_cel_type(&format!("{name}.@idx"))),
+            Kind::Map(values) => Type::map(Type::Str, values.to_cel_type(&format!("{name}.@elem"))),
             Kind::Object(_) => Type::Object(name.into(), self.clone()),
         }
     }

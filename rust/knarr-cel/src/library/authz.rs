@@ -16,7 +16,7 @@ fn as_authz_value<'v>(value: &'v Val<'_>) -> Result<&'v AuthzValue> {
 }
 
 /// Returns the attributes and the verb of a `check()` call.
-pub fn check_arguments<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(&'v Access, &'v str)> {
+pub fn unpack_check_call<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(&'v Access, &'v str)> {
     match (as_authz_value(target)?, verb) {
         (AuthzValue::Path(access) | AuthzValue::Resource(access), Val::Str(verb)) => Ok((access, verb)),
         _ => no_overload(),
@@ -32,10 +32,10 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("errored", AuthzValue::Decision(_), []) => return Ok(Val::Bool(false)),
         ("error", AuthzValue::Decision(_), []) => return Ok(Val::text("")),
         ("serviceAccount", AuthzValue::Authorizer(_), [Val::Str(namespace), Val::Str(name)]) => {
-            if !formats::dns1123_subdomain(name).is_empty() {
+            if !formats::validate_dns1123_subdomain(name).is_empty() {
                 return eval_error("Invalid service account name");
             }
-            if !formats::dns1123_label(namespace).is_empty() {
+            if !formats::validate_dns1123_label(namespace).is_empty() {
                 return eval_error("Invalid service account namespace");
             }
             let account = Some((namespace.to_string(), name.to_string()));

@@ -9,7 +9,7 @@ use knarr_value::Quantity;
 pub type Function = for<'a> fn(&str, &[Val<'a>]) -> Result<Val<'a>>;
 
 /// Returns the implementation of a function other than an operator.
-pub fn find(name: &str) -> Function {
+pub fn find_function(name: &str) -> Function {
     match name {
         "size" => call_size,
         "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
@@ -44,17 +44,17 @@ pub fn find(name: &str) -> Function {
         "url" | "isURL" | "getScheme" | "getHost" | "getHostname" | "getPort" | "getEscapedPath" | "getQuery" => {
             call_url
         }
-        "quantity" | "isQuantity" | "semver" | "isSemver" => parse,
+        "quantity" | "isQuantity" | "semver" | "isSemver" => parse_quantity_or_semver,
         "sign" | "isGreaterThan" | "isLessThan" | "compareTo" | "asApproximateFloat" | "asInteger" | "isInteger"
         | "add" | "sub" | "major" | "minor" | "patch" => call_quantity_or_semver,
         "format" => |_, args| match args {
             [Val::Str(text), Val::List(list)] => printf::format(text, &list.iter().collect::<Result<Vec<_>>>()?),
             _ => no_overload(),
         },
-        "validate" => validate,
+        "validate" => call_validate,
         "path" | "group" | "serviceAccount" | "resource" | "subresource" | "namespace" | "name" | "fieldSelector"
         | "labelSelector" | "errored" | "error" | "allowed" | "reason" => authz::call,
-        name if name.starts_with("format.") => call_format,
+        name if name.starts_with("format.") => call_named_format,
         _ => strings::call,
     }
 }
@@ -117,14 +117,16 @@ fn call_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     }
 }
 
-fn parse<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn parse_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let (text, loosely) = match args {
         [Val::Str(text)] => (text, false),
         [Val::Str(text), Val::Bool(loosely)] => (text, *loosely),
         _ => return no_overload(),
     };
     let value = if name.ends_with("uantity") {
-        Quantity::parse(text).map(|q| LibraryValue::Quantity(q, is_whole(text))).map_err(|why| why.to_string())
+        Quantity::parse(text)
+            .map(|q| LibraryValue::Quantity(q, is_integer_quantity(text)))
+            .map_err(|why| why.to_string())
     } else {
         let read = if loosely { Semver::parse_loosely } else { Semver::parse };
         read(text).map(LibraryValue::Semver)
@@ -136,7 +138,7 @@ fn parse<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 }
 
 /// Whether Kubernetes keeps a quantity as a whole number. That depends on how it is written, not on the amount.
-fn is_whole(text: &str) -> bool {
+fn is_integer_quantity(text: &str) -> bool {
     let end = text.find(|c: char| !c.is_ascii_digit() && !"+-.".contains(c)).unwrap_or(text.len());
     let (number, suffix) = text.split_at(end);
     let fraction = number.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i32);
@@ -201,7 +203,7 @@ fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> 
     }
 }
 
-fn call_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_named_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let find = |name: &str| named_formats::FORMATS.iter().find(|(n, _)| *n == name);
     let value = |name: &'static str| Val::library(LibraryValue::Format(name));
     match args {
@@ -210,7 +212,7 @@ fn call_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     }
 }
 
-fn validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let [Val::Library(library), Val::Str(text)] = args else { return no_overload() };
     let LibraryValue::Format(name) = &**library else { return no_overload() };
     let wrong = named_formats::validate(name, text);

@@ -9,8 +9,8 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match args {
         [Val::List(list)] => call_list_method(function, list),
         [Val::List(list), item] => match (function, item) {
-            ("indexOf", _) => position(list, item, 0..list.len()),
-            ("lastIndexOf", _) => position(list, item, (0..list.len()).rev()),
+            ("indexOf", _) => first_index_of(list, item, 0..list.len()),
+            ("lastIndexOf", _) => first_index_of(list, item, (0..list.len()).rev()),
             ("sets.contains", Val::List(other)) => is_subset(other, list).map(Val::Bool),
             ("sets.equivalent", Val::List(other)) => Ok(Val::Bool(is_subset(other, list)? && is_subset(list, other)?)),
             ("sets.intersects", Val::List(other)) => {
@@ -42,7 +42,7 @@ fn is_subset(items: &List<'_>, list: &List<'_>) -> Result<bool> {
     Ok(true)
 }
 
-fn position<'a>(list: &List<'_>, item: &Val<'_>, indexes: impl Iterator<Item = usize>) -> Result<Val<'a>> {
+fn first_index_of<'a>(list: &List<'_>, item: &Val<'_>, indexes: impl Iterator<Item = usize>) -> Result<Val<'a>> {
     for i in indexes {
         if let Some(Ok(other)) = list.get(i)
             && equal::equal(&other, item) == Ok(true)
@@ -121,13 +121,13 @@ pub fn is_zero(value: &Val<'_>) -> bool {
         Val::Double(d) => *d == 0.0,
         Val::Time(t) => t.utc.seconds == -62_135_596_800 && t.utc.nanos == 0,
         // A schema-typed list or map is never zero, even if it is empty.
-        declared if declared.is_declared() => false,
+        declared if declared.is_schema_typed() => false,
         _ => value.size() == Some(0),
     }
 }
 
 /// Adds an entry to the map that a macro builds. Fails if the key already exists.
-pub fn insert<'a>(map: &mut OwnedMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<()> {
+pub fn insert_new_key<'a>(map: &mut OwnedMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<()> {
     let shown = key.to_string();
     if map.find(&key).is_some() {
         return eval_error(format!("insert failed: key {shown} already exists"));
@@ -145,7 +145,7 @@ pub fn no_such_element<T>(of: &Val<'_>, at: &Val<'_>) -> Result<T> {
 }
 
 /// The element at an index or key, if it exists.
-pub fn find<'a>(of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
+pub fn find_element<'a>(of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
     match of {
         Val::Map(map) => map.find_key(at),
         Val::List(list) => {

@@ -174,7 +174,7 @@ pub fn format_ip(ip: &IpAddr) -> String {
 }
 
 /// Clears the host bits of an address.
-pub fn masked(ip: &IpAddr, bits: u8) -> IpAddr {
+pub fn clear_host_bits(ip: &IpAddr, bits: u8) -> IpAddr {
     match ip {
         IpAddr::V4(four) => {
             let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
@@ -204,7 +204,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         LibraryValue::Cidr(network, bits) => match (function, args.get(1)) {
             ("ip", _) => Ok(ip_value(*network)),
             ("prefixLength", _) => Ok(Val::Int((*bits).into())),
-            ("masked", _) => Ok(Val::library(LibraryValue::Cidr(masked(network, *bits), *bits))),
+            ("masked", _) => Ok(Val::library(LibraryValue::Cidr(clear_host_bits(network, *bits), *bits))),
             ("containsIP", Some(other)) => {
                 let other = match other {
                     Val::Str(s) => parse_ip(s)?,
@@ -214,7 +214,9 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                     },
                     _ => return no_overload(),
                 };
-                Ok(Val::Bool(masked(&other, (*bits).min(address_bits(&other))) == masked(network, *bits)))
+                Ok(Val::Bool(
+                    clear_host_bits(&other, (*bits).min(address_bits(&other))) == clear_host_bits(network, *bits),
+                ))
             }
             ("containsCIDR", Some(other)) => {
                 let (other, length) = match other {
@@ -226,7 +228,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                     _ => return no_overload(),
                 };
                 let inside = length >= *bits && address_bits(&other) == address_bits(network);
-                Ok(Val::Bool(inside && masked(&other, *bits) == masked(network, *bits)))
+                Ok(Val::Bool(inside && clear_host_bits(&other, *bits) == clear_host_bits(network, *bits)))
             }
             _ => no_overload(),
         },

@@ -38,7 +38,7 @@ pub fn add<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
         (Val::Double(a), Val::Double(b)) => Ok(Val::Double(a + b)),
         (Val::Str(a), Val::Str(b)) => Ok(Val::text([&**a, &**b].concat())),
         (Val::Bytes(a), Val::Bytes(b)) => Ok(Val::Bytes([&**a, &**b].concat().into())),
-        (Val::List(a), Val::List(b)) => equal::add(a, b).map(Val::List),
+        (Val::List(a), Val::List(b)) => equal::concat_lists(a, b).map(Val::List),
         (Val::Duration(a), Val::Duration(b)) => checked_duration(a.checked_add(*b)),
         (Val::Time(t), Val::Duration(d)) | (Val::Duration(d), Val::Time(t)) => add_nanos(t, (*d).into()),
         _ => no_overload(),

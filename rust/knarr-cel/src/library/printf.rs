@@ -2,7 +2,7 @@
 
 use crate::library::numbers;
 use crate::runtime::memory::{TEXT_BYTES_MAX, check_string_size};
-use crate::runtime::val::{Result, Val, eval_error, go_float};
+use crate::runtime::val::{Result, Val, eval_error, format_go_float};
 
 /// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -104,7 +104,7 @@ pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let mut written = OutputSize(0);
     let filled = expand_clauses(format, args.len(), |i, clause| match (clause, &args[i]) {
         (Clause::Text, value @ (Val::List(_) | Val::Map(_))) => format_nested(value, &mut written),
-        (clause, value) => written.count(format_argument(clause, value)?),
+        (clause, value) => written.charge_text(format_argument(clause, value)?),
     });
     check_string_size(written.0)?;
     filled.map_or_else(eval_error, |text| Ok(Val::text(text)))
@@ -114,7 +114,7 @@ pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 struct OutputSize(usize);
 
 impl OutputSize {
-    fn count(&mut self, text: String) -> FormatResult<String> {
+    fn charge_text(&mut self, text: String) -> FormatResult<String> {
         self.0 += text.len();
         if self.0 > TEXT_BYTES_MAX { Err(String::new()) } else { Ok(text) }
     }
@@ -221,11 +221,11 @@ fn format_nested(value: &Val<'_>, written: &mut OutputSize) -> FormatResult<Stri
         Val::Duration(_) => format!("duration({})", quoted(&format_scalar(value)?)),
         Val::Time(_) => format!("timestamp({})", quoted(&format_scalar(value)?)),
         Val::Double(d) if d.is_finite() => format!("{d:.DEFAULT_PRECISION$}"),
-        Val::Double(d) => quoted(&go_float(*d)),
+        Val::Double(d) => quoted(&format_go_float(*d)),
         Val::List(list) => {
             let items: FormatResult<Vec<String>> =
                 list.iter().map(|item| format_nested(&item.map_err(|fault| fault.to_string())?, written)).collect();
-            written.count("[]".to_owned())?;
+            written.charge_text("[]".to_owned())?;
             return Ok(format!("[{}]", items?.join(", ")));
         }
         Val::Map(map) => {
@@ -241,7 +241,7 @@ fn format_nested(value: &Val<'_>, written: &mut OutputSize) -> FormatResult<Stri
             }
             entries.sort();
             let entries: Vec<String> = entries.into_iter().map(|(k, v)| format!("{k}:{v}")).collect();
-            written.count("{}".to_owned())?;
+            written.charge_text("{}".to_owned())?;
             return Ok(format!("{{{}}}", entries.join(", ")));
         }
         Val::Optional(_) | Val::Library(_) | Val::Json(_) | Val::Variables => {
@@ -249,7 +249,7 @@ fn format_nested(value: &Val<'_>, written: &mut OutputSize) -> FormatResult<Stri
         }
         _ => format_scalar(value)?,
     };
-    written.count(text)
+    written.charge_text(text)
 }
 
 #[cfg(test)]

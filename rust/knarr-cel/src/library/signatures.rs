@@ -70,7 +70,7 @@ pub struct Overload {
 }
 
 /// The overloads of a function, in the order in which they are tried; None if there is no such function.
-pub fn find(name: &str) -> Option<&'static [Overload]> {
+pub fn find_overloads(name: &str) -> Option<&'static [Overload]> {
     static OVERLOADS: LazyLock<HashMap<&'static str, Vec<Overload>, foldhash::fast::FixedState>> =
         LazyLock::new(|| {
             let mut all = HashMap::with_hasher(foldhash::fast::FixedState::with_seed(0));
@@ -90,11 +90,11 @@ pub fn find(name: &str) -> Option<&'static [Overload]> {
     OVERLOADS.get(name).map(Vec::as_slice)
 }
 
-type Row = (&'static str, &'static str, CostRule);
+type SignatureRow = (&'static str, &'static str, CostRule);
 
 /// Operators and global functions. A capital letter stands for any type.
 #[rustfmt::skip]
-const GLOBAL_FUNCTIONS: &[Row] = &[
+const GLOBAL_FUNCTIONS: &[SignatureRow] = &[
     ("_?_:_", "(bool, A, A) A", CostRule::If),
     ("_&&_", "(bool, bool) bool", CostRule::And),
     ("_||_", "(bool, bool) bool", CostRule::Or),
@@ -219,7 +219,7 @@ const GLOBAL_FUNCTIONS: &[Row] = &[
 
 /// Member functions, which are called as `target.function()`.
 #[rustfmt::skip]
-const MEMBER_FUNCTIONS: &[Row] = &[
+const MEMBER_FUNCTIONS: &[SignatureRow] = &[
     ("contains", "string.(string) bool", CostRule::Contains),
     ("endsWith startsWith", "string.(string) bool", CostRule::Affix),
     ("matches", "string.(string) bool", CostRule::Matches),
@@ -318,7 +318,9 @@ pub fn type_by_name(name: &str) -> Option<Type> {
         "null_type" => Type::Null,
         "type" => Type::Type(None),
         "optional_type" => Type::optional(Type::Dyn),
-        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => SignatureParser(name).read(),
+        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => {
+            SignatureParser(name).parse_type()
+        }
         _ => return None,
     })
 }
@@ -328,16 +330,16 @@ fn parse_overload(signature: &str, price: CostRule) -> Overload {
     let mut args = Vec::new();
     let member = !signature.starts_with('(');
     if member {
-        args.push(reader.read());
-        reader.take(".");
+        args.push(reader.parse_type());
+        reader.consume_prefix(".");
     }
-    reader.take("(");
-    while !reader.take(")") {
-        args.push(reader.read());
-        reader.take(", ");
+    reader.consume_prefix("(");
+    while !reader.consume_prefix(")") {
+        args.push(reader.parse_type());
+        reader.consume_prefix(", ");
     }
-    reader.take(" ");
-    let result = reader.read();
+    reader.consume_prefix(" ");
+    let result = reader.parse_type();
     let mut letters: Vec<char> = signature
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '.')
         .filter(|word| word.len() == 1 && word.as_bytes()[0].is_ascii_uppercase())
@@ -352,24 +354,24 @@ fn parse_overload(signature: &str, price: CostRule) -> Overload {
 struct SignatureParser<'a>(&'a str);
 
 impl SignatureParser<'_> {
-    fn take(&mut self, text: &str) -> bool {
+    fn consume_prefix(&mut self, text: &str) -> bool {
         let rest = self.0.strip_prefix(text);
         self.0 = rest.unwrap_or(self.0);
         rest.is_some()
     }
 
-    fn read(&mut self) -> Type {
-        if let Some(name) = LIBRARY_TYPES.into_iter().find(|name| self.take(name)) {
+    fn parse_type(&mut self) -> Type {
+        if let Some(name) = LIBRARY_TYPES.into_iter().find(|name| self.consume_prefix(name)) {
             return Type::Library(name);
         }
         let end = self.0.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(self.0.len());
         let (word, rest) = self.0.split_at(end);
         self.0 = rest;
         let mut inner = || {
-            self.take("(");
-            let inner = self.read();
-            if !self.take(", ") {
-                self.take(")");
+            self.consume_prefix("(");
+            let inner = self.parse_type();
+            if !self.consume_prefix(", ") {
+                self.consume_prefix(")");
             }
             inner
         };
@@ -401,7 +403,7 @@ mod tests {
 
     fn show(name: &str) -> Vec<String> {
         let list = |types: &[Type]| types.iter().map(Type::to_string).collect::<Vec<_>>().join(", ");
-        let overloads = find(name).unwrap_or_default().iter();
+        let overloads = find_overloads(name).unwrap_or_default().iter();
         overloads.map(|o| format!("{} ({}) -> {} {:?}", o.member, list(&o.args), o.result, o.type_params)).collect()
     }
 
@@ -411,7 +413,7 @@ mod tests {
         assert_eq!(show("@in"), ["false (A, list(A)) -> bool ['A']", "false (A, map(A, B)) -> bool ['A', 'B']"]);
         assert_eq!(show("sum")[1], "true (list(uint)) -> uint []");
         assert_eq!(show("optional.none"), ["false () -> optional_type(V) ['V']"]);
-        assert!(find("authorizer").is_none());
+        assert!(find_overloads("authorizer").is_none());
     }
 
     /// Every word of every signature is a type: else it would be read as a letter.

@@ -22,7 +22,7 @@ type Result<T> = std::result::Result<T, String>;
 pub fn parse(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
     // Kubernetes parses twice, because a request URI keeps the fragment in its path or query.
-    Url::read(text, true).map_err(wrap)?;
+    Url::parse_without_fragment(text, true).map_err(wrap)?;
     parse_reference(text)
 }
 
@@ -30,13 +30,13 @@ pub fn parse(text: &str) -> Result<Url> {
 pub fn parse_reference(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
     let (before, fragment) = text.split_once('#').unwrap_or((text, ""));
-    let mut url = Url::read(before, false).map_err(wrap)?;
+    let mut url = Url::parse_without_fragment(before, false).map_err(wrap)?;
     url.fragment = fragment.to_owned();
     Ok(url)
 }
 
 impl Url {
-    fn read(text: &str, request: bool) -> Result<Self> {
+    fn parse_without_fragment(text: &str, request: bool) -> Result<Self> {
         if text.bytes().any(|b| b < b' ' || b == 0x7f) {
             return Err("net/url: invalid control character in URL".to_owned());
         }

@@ -37,9 +37,9 @@ fn regex_cost(size: u64, pattern: u64) -> u64 {
     read_cost(size + 1, 1.0).saturating_mul((pattern as f64 * REGEX_COST).ceil() as u64)
 }
 
-fn size(value: Option<&Val<'_>>) -> u64 {
+fn size_for_cost(value: Option<&Val<'_>>) -> u64 {
     match value {
-        Some(Val::Optional(Some(inner))) => size(Some(inner)),
+        Some(Val::Optional(Some(inner))) => size_for_cost(Some(inner)),
         Some(Val::Library(library)) => match &**library {
             LibraryValue::Ip(ip) => {
                 if ip.is_ipv4() {
@@ -68,7 +68,7 @@ fn traversal_cost(value: &Val<'_>) -> u64 {
 }
 
 pub fn call_cost(price: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
-    let (a, b) = (size(args.first()), size(args.get(1)));
+    let (a, b) = (size_for_cost(args.first()), size_for_cost(args.get(1)));
     match price {
         CostRule::Equals if matches!(args.first(), Some(Val::Library(_))) => 1,
         CostRule::Equals | CostRule::Order => read_cost(a.min(b), 1.0),
@@ -86,7 +86,7 @@ pub fn call_cost(price: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
         CostRule::Matches | CostRule::Find => regex_cost(a, b),
         CostRule::Traverse => args.first().map_or(0, traversal_cost),
         CostRule::Canonical | CostRule::Replace | CostRule::Split => read_cost(a, 2.0),
-        CostRule::Join => read_cost(size(Some(result)), 2.0),
+        CostRule::Join => read_cost(size_for_cost(Some(result)), 2.0),
         CostRule::ContainsIp => read_cost(a + a, 1.0),
         CostRule::ContainsIpString => read_cost(a + a, 1.0) + read_cost(b, 1.0),
         CostRule::ContainsCidr => read_cost(a + a, 1.0) + read_cost(a, 1.0) + 1,

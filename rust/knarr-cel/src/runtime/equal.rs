@@ -1,7 +1,7 @@
 //! Equality, order and membership.
 
 use crate::runtime::val::{
-    LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload, same_scalar,
+    LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload, scalars_equal,
 };
 use crate::schema::{Kind, ListType};
 use hashbrown::HashTable;
@@ -19,7 +19,7 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
         (Val::Time(a), Val::Time(b)) => a.utc == b.utc,
         (Val::List(a), Val::List(b)) => equal_lists(a, b)?,
         (Val::Map(a), Val::Map(b)) => equal_maps(a, b)?,
-        (a, _) if a.is_declared() => return no_overload(),
+        (a, _) if a.is_schema_typed() => return no_overload(),
         (Val::Optional(a), Val::Optional(b)) => match (a, b) {
             (Some(a), Some(b)) => equal(a, b)?,
             _ => a.is_none() && b.is_none(),
@@ -36,7 +36,7 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
         (Val::Library(_), _) => return no_overload(),
         (Val::Json(a), Val::Json(b)) => a == b,
         (Val::Variables, Val::Variables) => true,
-        _ => same_scalar(a, b),
+        _ => scalars_equal(a, b),
     })
 }
 
@@ -46,7 +46,7 @@ fn equal_lists(a: &List<'_>, b: &List<'_>) -> Result<bool> {
     }
     match a.list_type() {
         Some((ListType::Set, _)) => {
-            let set = ItemIndex::of(a, &ListType::Set)?;
+            let set = ItemIndex::from_list(a, &ListType::Set)?;
             for item in b.iter() {
                 if set.find(&item?)?.is_none() {
                     return Ok(false);
@@ -54,7 +54,7 @@ fn equal_lists(a: &List<'_>, b: &List<'_>) -> Result<bool> {
             }
         }
         Some((keys @ ListType::Keys(_), _)) => {
-            let set = ItemIndex::of(a, keys)?;
+            let set = ItemIndex::from_list(a, keys)?;
             for item in b.iter() {
                 let item = item?;
                 match set.find(&item)? {
@@ -90,7 +90,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
             }
         }
     }
-    let declared = a.is_declared() || b.is_declared();
+    let declared = a.is_schema_typed() || b.is_schema_typed();
     for (key, value) in a.iter() {
         let found = match b.find_key(&key)? {
             Some(other) => equal(&value?, &other)?,
@@ -106,7 +106,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
 
 /// Evaluates `value in list`.
 pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
-    let declared = list.is_declared();
+    let declared = list.is_schema_typed();
     let mut wrong = None;
     for item in list.iter() {
         match item.and_then(|item| equal(&item, value)) {
@@ -119,7 +119,7 @@ pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
 }
 
 /// Concatenates two lists. Sets are united; in keyed lists, items of `b` replace those with the same keys.
-pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
+pub fn concat_lists<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
     let Some((merge @ (ListType::Set | ListType::Keys(_)), decl)) = a.list_type() else {
         return Ok(match (a.len(), b.len()) {
             (0, _) => b.clone(),
@@ -127,7 +127,7 @@ pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
             (n, m) => List::Concat(std::sync::Arc::new((a.clone(), b.clone())), n + m),
         });
     };
-    let mut set = ItemIndex::of(a, merge)?;
+    let mut set = ItemIndex::from_list(a, merge)?;
     for item in b.iter() {
         let item = item?;
         match set.find(&item)? {
@@ -146,7 +146,7 @@ struct ItemIndex<'a, 'm> {
 }
 
 impl<'a, 'm> ItemIndex<'a, 'm> {
-    fn of(list: &List<'a>, merge: &'m ListType) -> Result<Self> {
+    fn from_list(list: &List<'a>, merge: &'m ListType) -> Result<Self> {
         let mut set = ItemIndex { items: Vec::with_capacity(list.len()), index: HashTable::new(), merge };
         list.iter().try_for_each(|item| set.push(item?))?;
         Ok(set)
@@ -173,7 +173,7 @@ impl<'a, 'm> ItemIndex<'a, 'm> {
     }
 }
 
-fn keys_of<'a>(item: &Val<'a>, keys: &[Str]) -> Result<Vec<Option<Val<'a>>>> {
+fn key_field_values<'a>(item: &Val<'a>, keys: &[Str]) -> Result<Vec<Option<Val<'a>>>> {
     let Val::Map(map) = item else {
         return eval_error("unexpected data format for element of array with x-kubernetes-list-type=map");
     };
@@ -183,7 +183,7 @@ fn keys_of<'a>(item: &Val<'a>, keys: &[Str]) -> Result<Vec<Option<Val<'a>>>> {
 fn hash(item: &Val<'_>, merge: &ListType) -> Result<u64> {
     match merge {
         ListType::Keys(keys) => {
-            let keys = keys_of(item, keys)?;
+            let keys = key_field_values(item, keys)?;
             Ok(keys.iter().flatten().fold(0, |sum: u64, key| sum.rotate_left(5) ^ hash_scalar(key)))
         }
         _ => Ok(hash_deep(item)),
@@ -205,9 +205,9 @@ fn hash_deep(value: &Val<'_>) -> u64 {
 fn is_same_item(a: &Val<'_>, b: &Val<'_>, merge: &ListType) -> Result<bool> {
     match merge {
         ListType::Keys(keys) => {
-            let (a, b) = (keys_of(a, keys)?, keys_of(b, keys)?);
+            let (a, b) = (key_field_values(a, keys)?, key_field_values(b, keys)?);
             Ok(a.iter().zip(&b).all(|pair| match pair {
-                (Some(a), Some(b)) => same_scalar(a, b),
+                (Some(a), Some(b)) => scalars_equal(a, b),
                 (None, None) => true,
                 _ => false,
             }))

@@ -11,7 +11,7 @@ use crate::library::{authz, dispatch, lists, numbers};
 use crate::runtime::cost::call_cost;
 use crate::runtime::equal;
 use crate::runtime::host::Host;
-use crate::runtime::memory::Memory;
+use crate::runtime::memory::MemoryUsage;
 use crate::runtime::val::{EvalError, LibraryValue, OwnedMap, Result, Val, eval_error, no_overload};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -33,7 +33,7 @@ pub struct Evaluator<'a, 'h> {
     pub variables: Vec<Val<'a>>,
     pub cost: u64,
     limit: u64,
-    memory: Memory,
+    memory: MemoryUsage,
     host: &'h dyn Host<'a>,
     patterns: HashMap<String, Regex, FixedState>,
 }
@@ -41,7 +41,7 @@ pub struct Evaluator<'a, 'h> {
 impl<'a, 'h> Evaluator<'a, 'h> {
     pub fn new(variables: Vec<Val<'a>>, limit: u64, host: &'h dyn Host<'a>) -> Self {
         let patterns = HashMap::with_hasher(FixedState::with_seed(0));
-        Self { variables, cost: 0, limit, memory: Memory::default(), host, patterns }
+        Self { variables, cost: 0, limit, memory: MemoryUsage::default(), host, patterns }
     }
 
     fn charge(&mut self, units: u64) -> Result<()> {
@@ -61,7 +61,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
 
     /// Charges a result to the memory limit and passes it on.
     fn charge_memory(&mut self, result: Result<Val<'a>>) -> Result<Val<'a>> {
-        result.and_then(|value| self.memory.count(&value).map(|()| value))
+        result.and_then(|value| self.memory.charge_value(&value).map(|()| value))
     }
 
     /// Evaluates an element of a list or map literal, and charges it to the memory limit.
@@ -107,8 +107,10 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             }
             Op::Select(of, field) => {
                 let found = match self.eval_operand(of)? {
-                    Val::Optional(value) => return self.wrap_optional(self.optional_field(value.as_deref(), field)),
-                    value => self.select(&value, field),
+                    Val::Optional(value) => {
+                        return self.charge_if_present(self.optional_field(value.as_deref(), field));
+                    }
+                    value => self.lookup_field(&value, field),
                 };
                 self.charge(1)?;
                 found?.map_or_else(|| dispatch::no_such_key(field), Ok)
@@ -117,8 +119,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 let value = self.eval_branch(of)?;
                 self.charge(1)?;
                 let found = match value {
-                    Val::Optional(Some(value)) => self.select(&value, field)?,
-                    value => self.select(&value, field)?,
+                    Val::Optional(Some(value)) => self.lookup_field(&value, field)?,
+                    value => self.lookup_field(&value, field)?,
                 };
                 Ok(Val::Bool(found.is_some()))
             }
@@ -127,19 +129,19 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                     Val::Optional(value) => self.optional_field(value.as_deref(), field),
                     value => self.optional_field(Some(&value), field),
                 };
-                self.wrap_optional(found)
+                self.charge_if_present(found)
             }
             Op::Index(sides) => {
                 let (of, at) = self.eval_index(sides)?;
                 if let Val::Optional(value) = of {
-                    return self.wrap_optional(self.optional_item(value.as_deref(), &at));
+                    return self.charge_if_present(self.optional_item(value.as_deref(), &at));
                 }
                 self.charge(1)?;
-                self.find(&of, &at)?.map_or_else(|| lists::no_such_element(&of, &at), Ok)
+                self.lookup_index(&of, &at)?.map_or_else(|| lists::no_such_element(&of, &at), Ok)
             }
             Op::OptionalIndex(sides) => {
                 let (of, at) = self.eval_index(sides)?;
-                self.wrap_optional(match of {
+                self.charge_if_present(match of {
                     Val::Optional(value) => self.optional_item(value.as_deref(), &at),
                     of => self.optional_item(Some(&of), &at),
                 })
@@ -207,7 +209,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 self.eval_binary(sides, CostRule::Authorize, |values| {
                     check_overloads("check", guard, values)?;
                     let [target, verb] = values;
-                    let (access, verb) = authz::check_arguments(target, verb)?;
+                    let (access, verb) = authz::unpack_check_call(target, verb)?;
                     Ok(Val::library(LibraryValue::Authority(AuthzValue::Decision(host.authorize(access, verb)))))
                 })
             }
@@ -224,8 +226,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 Val::Optional(None) => self.eval(&sides.1),
                 other => Ok(other),
             },
-            Op::List(elements) => self.build(LIST_COST, |run| run.eval_list(elements)),
-            Op::Map(entries) => self.build(MAP_COST, |run| run.eval_map(entries)),
+            Op::List(elements) => self.build_collection(LIST_COST, |run| run.eval_list(elements)),
+            Op::Map(entries) => self.build_collection(MAP_COST, |run| run.eval_map(entries)),
             Op::Loop(part) => self.run_loop(part),
             Op::Bind { sides, flat, used } => self.eval_bind(sides, *flat, *used),
         }
@@ -249,7 +251,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     }
 
     /// Builds a list or map. Its base cost is charged even if an element fails.
-    fn build(&mut self, units: u64, parts: impl FnOnce(&mut Self) -> Result<Val<'a>>) -> Result<Val<'a>> {
+    fn build_collection(&mut self, units: u64, parts: impl FnOnce(&mut Self) -> Result<Val<'a>>) -> Result<Val<'a>> {
         let made = parts(self);
         if !matches!(made, Err(EvalError::Limit)) {
             self.charge(units)?;
@@ -293,14 +295,14 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     }
 
     /// Wraps the result of an optional lookup, which is charged only if it found a value.
-    fn wrap_optional(&mut self, found: Result<Val<'a>>) -> Result<Val<'a>> {
+    fn charge_if_present(&mut self, found: Result<Val<'a>>) -> Result<Val<'a>> {
         let found = found?;
         self.charge(u64::from(matches!(found, Val::Optional(Some(_)))))?;
         Ok(found)
     }
 
     /// Looks up `of.field`. Returns None if there is no such field.
-    fn select(&self, of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
+    fn lookup_field(&self, of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
         match of {
             Val::Variables => self.host.variable(field).transpose(),
             of => dispatch::select(of, field),
@@ -308,21 +310,21 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     }
 
     /// Looks up `of[at]`. Returns None if there is no such element.
-    fn find(&self, of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
+    fn lookup_index(&self, of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
         match (of, at) {
-            (Val::Variables, Val::Str(name)) => self.select(of, name),
-            _ => lists::find(of, at),
+            (Val::Variables, Val::Str(name)) => self.lookup_field(of, name),
+            _ => lists::find_element(of, at),
         }
     }
 
     /// Looks up a field and wraps the result in a CEL optional.
     fn optional_field(&self, of: Option<&Val<'a>>, field: &str) -> Result<Val<'a>> {
-        let found = of.map_or(Ok(None), |of| self.select(of, field))?;
+        let found = of.map_or(Ok(None), |of| self.lookup_field(of, field))?;
         Ok(Val::Optional(found.map(Into::into)))
     }
 
     fn optional_item(&self, of: Option<&Val<'a>>, at: &Val<'a>) -> Result<Val<'a>> {
-        let found = of.map_or(Ok(None), |of| self.find(of, at))?;
+        let found = of.map_or(Ok(None), |of| self.lookup_index(of, at))?;
         Ok(Val::Optional(found.map(Into::into)))
     }
 

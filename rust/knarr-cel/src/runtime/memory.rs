@@ -17,25 +17,25 @@ pub fn check_string_size(bytes: usize) -> Result<()> {
 
 /// The bytes that an evaluation has allocated so far.
 #[derive(Default)]
-pub struct Memory(usize);
+pub struct MemoryUsage(usize);
 
-impl Memory {
+impl MemoryUsage {
     /// Charges a new value or element, and fails if a limit is exceeded. Borrowed data counts as one item.
     #[inline]
-    pub fn count(&mut self, value: &Val<'_>) -> Result<()> {
+    pub fn charge_value(&mut self, value: &Val<'_>) -> Result<()> {
         if matches!(value, Val::Bool(_)) { Ok(()) } else { self.count_value(value, 0) }
     }
 
-    fn add(&mut self, bytes: usize, depth: usize) -> Result<()> {
+    fn charge_bytes(&mut self, bytes: usize, depth: usize) -> Result<()> {
         self.0 = self.0.saturating_add(bytes);
         if self.0 > BYTES_MAX || depth > DEPTH_MAX { Err(EvalError::Limit) } else { Ok(()) }
     }
 
     fn count_value(&mut self, value: &Val<'_>, depth: usize) -> Result<()> {
-        self.add(size_of::<Val<'_>>(), depth)?;
+        self.charge_bytes(size_of::<Val<'_>>(), depth)?;
         match value {
-            Val::Str(Text::Shared(text)) => check_string_size(text.len()).and(self.add(text.len(), depth)),
-            Val::Bytes(bytes) => check_string_size(bytes.len()).and(self.add(bytes.len(), depth)),
+            Val::Str(Text::Shared(text)) => check_string_size(text.len()).and(self.charge_bytes(text.len(), depth)),
+            Val::Bytes(bytes) => check_string_size(bytes.len()).and(self.charge_bytes(bytes.len(), depth)),
             Val::List(list @ (List::Owned(..) | List::Concat(..))) => self.count_list(list, depth + 1),
             Val::Map(map @ Map::Own(_)) => map.iter().try_for_each(|(key, value)| {
                 self.count_value(&key, depth + 1)?;
@@ -48,10 +48,10 @@ impl Memory {
 
     fn count_list(&mut self, list: &List<'_>, depth: usize) -> Result<()> {
         match list {
-            List::Json(items, _) => self.add(items.len() * size_of::<Val<'_>>(), depth),
+            List::Json(items, _) => self.charge_bytes(items.len() * size_of::<Val<'_>>(), depth),
             List::Owned(items, _) => items.iter().try_for_each(|item| self.count_value(item, depth)),
             List::Concat(parts, _) => {
-                self.add(0, depth)?;
+                self.charge_bytes(0, depth)?;
                 self.count_list(&parts.0, depth + 1)?;
                 self.count_list(&parts.1, depth + 1)
             }

@@ -86,9 +86,9 @@ impl<'a> Val<'a> {
     }
 
     /// Converts JSON to a CEL value of the declared type.
-    pub fn read(json: &'a Value, decl: &'a Decl) -> Result<Self> {
+    pub fn from_typed_json(json: &'a Value, decl: &'a Decl) -> Result<Self> {
         Ok(match (&decl.kind, json) {
-            (Kind::Dynamic, _) => Val::dynamic(json),
+            (Kind::Dynamic, _) => Val::from_untyped_json(json),
             (_, Value::Null) if decl.nullable => Val::Null,
             (_, Value::Null) => return eval_error("invalid data, got null for schema with nullable=false"),
             (Kind::Unknown, _) => Val::Json(json),
@@ -120,7 +120,7 @@ impl<'a> Val<'a> {
     }
 
     /// Converts JSON without a schema to a CEL value.
-    pub fn dynamic(json: &'a Value) -> Self {
+    pub fn from_untyped_json(json: &'a Value) -> Self {
         match json {
             Value::Null => Val::Null,
             Value::Bool(b) => Val::Bool(*b),
@@ -133,10 +133,10 @@ impl<'a> Val<'a> {
     }
 
     /// Whether the value is a list or map whose type comes from a schema.
-    pub fn is_declared(&self) -> bool {
+    pub fn is_schema_typed(&self) -> bool {
         match self {
-            Val::List(list) => list.is_declared(),
-            Val::Map(map) => map.is_declared(),
+            Val::List(list) => list.is_schema_typed(),
+            Val::Map(map) => map.is_schema_typed(),
             _ => false,
         }
     }
@@ -225,7 +225,7 @@ fn parse_formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
 }
 
 /// Formats a float like Go's `%g`, with as few digits as possible.
-pub fn go_float(value: f64) -> String {
+pub fn format_go_float(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
     }
@@ -249,7 +249,7 @@ impl fmt::Display for Val<'_> {
             Val::Bool(b) => write!(f, "{b}"),
             Val::Int(i) => write!(f, "{i}"),
             Val::Uint(u) => write!(f, "{u}"),
-            Val::Double(d) => f.write_str(&go_float(*d)),
+            Val::Double(d) => f.write_str(&format_go_float(*d)),
             Val::Str(s) | Val::Type(s) => f.write_str(s),
             other => f.write_str(other.type_name()),
         }
@@ -266,7 +266,7 @@ pub enum List<'a> {
 }
 
 impl<'a> List<'a> {
-    pub fn is_declared(&self) -> bool {
+    pub fn is_schema_typed(&self) -> bool {
         matches!(self, List::Json(_, decl) if !matches!(decl.kind, Kind::Dynamic))
     }
 
@@ -285,8 +285,8 @@ impl<'a> List<'a> {
     pub fn get(&self, index: usize) -> Option<Result<Val<'a>>> {
         match self {
             List::Json(items, decl) => match &decl.kind {
-                Kind::List(item, _) => items.get(index).map(|json| Val::read(json, item)),
-                Kind::Dynamic => items.get(index).map(|json| Ok(Val::dynamic(json))),
+                Kind::List(item, _) => items.get(index).map(|json| Val::from_typed_json(json, item)),
+                Kind::Dynamic => items.get(index).map(|json| Ok(Val::from_untyped_json(json))),
                 _ => None,
             },
             List::Owned(items, _) => items.get(index).cloned().map(Ok),
@@ -321,7 +321,7 @@ pub enum Map<'a> {
 }
 
 impl<'a> Map<'a> {
-    pub fn is_declared(&self) -> bool {
+    pub fn is_schema_typed(&self) -> bool {
         matches!(self, Map::Json(_, decl) if !matches!(decl.kind, Kind::Dynamic))
     }
 
@@ -341,7 +341,7 @@ impl<'a> Map<'a> {
         match self {
             Map::Json(map, decl) => {
                 let (name, inner) = match &decl.kind {
-                    Kind::Dynamic => return Ok(map.get(key).map(Val::dynamic)),
+                    Kind::Dynamic => return Ok(map.get(key).map(Val::from_untyped_json)),
                     Kind::Map(values) => (key, values),
                     _ => match decl.field(key) {
                         Some(field) => (field.json_name.as_str(), &field.decl),
@@ -351,7 +351,7 @@ impl<'a> Map<'a> {
                 match map.get(name) {
                     None => Ok(None),
                     Some(Value::Null) if matches!(decl.kind, Kind::Object(_)) => Ok(None),
-                    Some(json) => Val::read(json, inner).map(Some),
+                    Some(json) => Val::from_typed_json(json, inner).map(Some),
                 }
             }
             Map::Own(map) => Ok(map.find(&Val::Str(Text::Borrowed(key))).cloned()),
@@ -378,7 +378,7 @@ impl<'a> Map<'a> {
                         (field.name.as_deref().unwrap_or(key), &field.decl)
                     }
                 };
-                Some((Val::Str(Text::Borrowed(name)), Val::read(json, inner)))
+                Some((Val::Str(Text::Borrowed(name)), Val::from_typed_json(json, inner)))
             })),
             Map::Own(map) => Box::new(map.entries.iter().map(|(k, v)| (k.clone(), Ok(v.clone())))),
         }
@@ -394,7 +394,7 @@ pub struct OwnedMap<'a> {
 
 impl<'a> OwnedMap<'a> {
     fn position(&self, key: &Val<'_>) -> Option<usize> {
-        self.index.find(hash_scalar(key), |i| same_scalar(&self.entries[*i].0, key)).copied()
+        self.index.find(hash_scalar(key), |i| scalars_equal(&self.entries[*i].0, key)).copied()
     }
 
     pub fn find(&self, key: &Val<'_>) -> Option<&Val<'a>> {
@@ -437,7 +437,7 @@ pub fn hash_scalar(value: &Val<'_>) -> u64 {
 }
 
 /// Whether two scalars are equal; false for other values.
-pub fn same_scalar(a: &Val<'_>, b: &Val<'_>) -> bool {
+pub fn scalars_equal(a: &Val<'_>, b: &Val<'_>) -> bool {
     match (a, b) {
         (Val::Bool(a), Val::Bool(b)) => a == b,
         (Val::Str(a), Val::Str(b)) | (Val::Type(a), Val::Type(b)) => **a == **b,
@@ -475,7 +475,7 @@ mod tests {
             (1.5e300, "1.5e+300"),
             (f64::INFINITY, "+Inf"),
         ] {
-            assert_eq!(go_float(value), text);
+            assert_eq!(format_go_float(value), text);
         }
     }
 }

@@ -87,11 +87,11 @@ pub struct Fold {
     pub condition: Id,
     pub step: Id,
     pub result: Id,
-    pub form: Form,
+    pub form: MacroForm,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Form {
+pub enum MacroForm {
     All(Id),
     Exists(Id),
     ExistsOne(Id),
@@ -151,7 +151,7 @@ impl Ast {
         self.nodes.len()
     }
 
-    pub fn call(&mut self, at: u32, function: &str, args: &[Id]) -> Id {
+    pub fn add_call(&mut self, at: u32, function: &str, args: &[Id]) -> Id {
         self.add(at, Node::Call { function: function.into(), target: None, args: args.to_vec() })
     }
 
@@ -165,12 +165,12 @@ impl Ast {
     }
 
     /// Whether an identifier with this name occurs, even one that a macro declares.
-    pub fn mentions(&self, name: &str) -> bool {
+    pub fn has_identifier(&self, name: &str) -> bool {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }
 
     /// The fields that are selected from a variable.
-    pub fn fields_of(&self, variable: &str) -> Vec<Str> {
+    pub fn selected_fields_of(&self, variable: &str) -> Vec<Str> {
         let is_it = |id: Id| matches!(self.node(id), Node::Ident(ident) if ident == variable);
         let selected = self.nodes.iter().filter_map(|(node, _)| match node {
             Node::Select { operand, field, .. } if is_it(*operand) => Some(field.clone()),
@@ -180,7 +180,7 @@ impl Ast {
     }
 
     /// Whether the identifier `name` occurs in the nodes after `first`, up to and including `last`.
-    pub fn mentions_between(&self, name: &str, first: Id, last: Id) -> bool {
+    pub fn has_identifier_between(&self, name: &str, first: Id, last: Id) -> bool {
         let part = self.nodes.get(first.index() + 1..=last.index()).unwrap_or_default();
         part.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }

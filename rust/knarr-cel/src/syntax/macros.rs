@@ -1,6 +1,6 @@
 //! `has`, `all`, `map` and the other macros: calls that are replaced by other expressions while parsing.
 
-use crate::syntax::ast::{ACCUMULATOR, Ast, Element, Fold, Form, Id, Literal, Node};
+use crate::syntax::ast::{ACCUMULATOR, Ast, Element, Fold, Id, Literal, MacroForm, Node};
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
@@ -51,12 +51,12 @@ fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first:
     };
     let name = variable_name(ast, first, otherwise)?;
     let form = match function {
-        "all" => Form::All(args[1]),
-        "exists" => Form::Exists(args[1]),
-        "map" if args.len() == 3 => Form::List { filter: Some(args[1]), value: args[2] },
-        "map" => Form::List { filter: None, value: args[1] },
-        "filter" => Form::List { filter: Some(args[1]), value: first },
-        _ => Form::ExistsOne(args[1]),
+        "all" => MacroForm::All(args[1]),
+        "exists" => MacroForm::Exists(args[1]),
+        "map" if args.len() == 3 => MacroForm::List { filter: Some(args[1]), value: args[2] },
+        "map" => MacroForm::List { filter: None, value: args[1] },
+        "filter" => MacroForm::List { filter: Some(args[1]), value: first },
+        _ => MacroForm::ExistsOne(args[1]),
     };
     Ok(build_fold(ast, at, range, name, None, form))
 }
@@ -70,68 +70,68 @@ fn expand_two_variables(ast: &mut Ast, at: u32, function: &str, range: Id, args:
     }
     let (filter, value) = if let [_, _, filter, value] = args { (Some(*filter), *value) } else { (None, args[2]) };
     let form = match function {
-        "all" => Form::All(value),
-        "exists" => Form::Exists(value),
-        "transformList" => Form::List { filter, value },
-        "transformMap" => Form::Map { filter, value },
-        "transformMapEntry" => Form::Entries { filter, value },
-        _ => Form::ExistsOne(value),
+        "all" => MacroForm::All(value),
+        "exists" => MacroForm::Exists(value),
+        "transformList" => MacroForm::List { filter, value },
+        "transformMap" => MacroForm::Map { filter, value },
+        "transformMapEntry" => MacroForm::Entries { filter, value },
+        _ => MacroForm::ExistsOne(value),
     };
     Ok(build_fold(ast, at, range, first, Some(second), form))
 }
 
 /// Builds the comprehension ([`Fold`]) of a macro.
-fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: Form) -> Id {
+fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: MacroForm) -> Id {
     let accumulator = |ast: &mut Ast| ast.add(at, Node::Ident(ACCUMULATOR.into()));
     let literal = |ast: &mut Ast, value: Literal| ast.add(at, Node::Literal(value));
     let (init, condition, step) = match form {
-        Form::All(body) => {
+        MacroForm::All(body) => {
             let init = literal(ast, Literal::Bool(true));
             let so_far = accumulator(ast);
-            let condition = ast.call(at, "@not_strictly_false", &[so_far]);
+            let condition = ast.add_call(at, "@not_strictly_false", &[so_far]);
             let so_far = accumulator(ast);
-            (init, condition, ast.call(at, "_&&_", &[so_far, body]))
+            (init, condition, ast.add_call(at, "_&&_", &[so_far, body]))
         }
-        Form::Exists(body) => {
+        MacroForm::Exists(body) => {
             let init = literal(ast, Literal::Bool(false));
             let so_far = accumulator(ast);
-            let not = ast.call(at, "!_", &[so_far]);
-            let condition = ast.call(at, "@not_strictly_false", &[not]);
+            let not = ast.add_call(at, "!_", &[so_far]);
+            let condition = ast.add_call(at, "@not_strictly_false", &[not]);
             let so_far = accumulator(ast);
-            (init, condition, ast.call(at, "_||_", &[so_far, body]))
+            (init, condition, ast.add_call(at, "_||_", &[so_far, body]))
         }
-        Form::ExistsOne(body) => {
+        MacroForm::ExistsOne(body) => {
             let (init, condition) = (literal(ast, Literal::Int(0)), literal(ast, Literal::Bool(true)));
             let (so_far, one) = (accumulator(ast), literal(ast, Literal::Int(1)));
-            let more = ast.call(at, "_+_", &[so_far, one]);
+            let more = ast.add_call(at, "_+_", &[so_far, one]);
             let so_far = accumulator(ast);
-            (init, condition, ast.call(at, "_?_:_", &[body, more, so_far]))
+            (init, condition, ast.add_call(at, "_?_:_", &[body, more, so_far]))
         }
-        Form::List { filter, value } => {
+        MacroForm::List { filter, value } => {
             let init = ast.add(at, Node::List(Vec::new()));
             let condition = literal(ast, Literal::Bool(true));
             let so_far = accumulator(ast);
             let one = ast.add(at, Node::List(vec![Element { value, optional: false }]));
-            let step = ast.call(at, "_+_", &[so_far, one]);
+            let step = ast.add_call(at, "_+_", &[so_far, one]);
             (init, condition, apply_filter(ast, at, filter, step))
         }
-        Form::Map { filter, value } | Form::Entries { filter, value } => {
+        MacroForm::Map { filter, value } | MacroForm::Entries { filter, value } => {
             let init = ast.add(at, Node::Map(Vec::new()));
             let condition = literal(ast, Literal::Bool(true));
             let mut args = vec![accumulator(ast)];
-            if matches!(form, Form::Map { .. }) {
+            if matches!(form, MacroForm::Map { .. }) {
                 args.push(ast.add(at, Node::Ident(first.clone())));
             }
             args.push(value);
-            let step = ast.call(at, "cel.@mapInsert", &args);
+            let step = ast.add_call(at, "cel.@mapInsert", &args);
             (init, condition, apply_filter(ast, at, filter, step))
         }
-        Form::Bind { .. } => unreachable!("a binding is no loop"),
+        MacroForm::Bind { .. } => unreachable!("a binding is no loop"),
     };
     let mut result = accumulator(ast);
-    if let Form::ExistsOne(_) = form {
+    if let MacroForm::ExistsOne(_) = form {
         let one = literal(ast, Literal::Int(1));
-        result = ast.call(at, "_==_", &[result, one]);
+        result = ast.add_call(at, "_==_", &[result, one]);
     }
     let accumulator = ACCUMULATOR.into();
     ast.add(at, Node::Fold(Box::new(Fold { range, first, second, accumulator, init, condition, step, result, form })))
@@ -140,7 +140,7 @@ fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>
 fn apply_filter(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
     let Some(filter) = filter else { return step };
     let so_far = ast.add(at, Node::Ident(ACCUMULATOR.into()));
-    ast.call(at, "_?_:_", &[filter, step, so_far])
+    ast.add_call(at, "_?_:_", &[filter, step, so_far])
 }
 
 /// `target.optMap(x, body)` is `target.hasValue() ? optional.of(body with x = target.value()) : optional.none()`.
@@ -150,7 +150,7 @@ fn expand_optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id,
         let message = format!("{function}() variable name must be a simple identifier");
         return Err(Issue::new(ast.offset(name), message));
     };
-    let used = ast.mentions_between(&variable, name, body);
+    let used = ast.has_identifier_between(&variable, name, body);
     let mut member =
         |function: &str| ast.add(at, Node::Call { function: function.into(), target: Some(target), args: Vec::new() });
     let (has_value, init) = (member("hasValue"), member("value"));
@@ -166,12 +166,12 @@ fn expand_optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id,
         condition,
         step,
         result: body,
-        form: Form::Bind { used },
+        form: MacroForm::Bind { used },
     };
     let mut value = ast.add(at, Node::Fold(Box::new(fold)));
     if function == "optMap" {
-        value = ast.call(at, "optional.of", &[value]);
+        value = ast.add_call(at, "optional.of", &[value]);
     }
-    let none = ast.call(at, "optional.none", &[]);
-    Ok(ast.call(at, "_?_:_", &[has_value, value, none]))
+    let none = ast.add_call(at, "optional.none", &[]);
+    Ok(ast.add_call(at, "_?_:_", &[has_value, value, none]))
 }

@@ -95,7 +95,7 @@ impl Parser<'_> {
         self.tokens.get(self.next + n).map_or(Kind::End, |t| t.kind)
     }
 
-    fn is_at(&self, sign: &str) -> bool {
+    fn is_at_symbol(&self, sign: &str) -> bool {
         matches!(self.peek(), Kind::Symbol(s) if s == sign)
     }
 
@@ -112,8 +112,8 @@ impl Parser<'_> {
     }
 
     /// Consumes the symbol if it is next.
-    fn take(&mut self, sign: &str) -> Option<u32> {
-        self.is_at(sign).then(|| self.advance().start as u32)
+    fn consume_symbol(&mut self, sign: &str) -> Option<u32> {
+        self.is_at_symbol(sign).then(|| self.advance().start as u32)
     }
 
     fn text(&self, token: Token) -> String {
@@ -130,7 +130,7 @@ impl Parser<'_> {
         self.ast.add(at, Node::Invalid)
     }
 
-    fn enter(&mut self, rule: Rule) -> Result<(), Abort> {
+    fn enter_rule(&mut self, rule: Rule) -> Result<(), Abort> {
         self.depth[rule as usize] += 1;
         if self.depth[rule as usize] > DEPTH_MAX {
             let message = format!("expression recursion limit exceeded: {DEPTH_MAX}");
@@ -143,7 +143,7 @@ impl Parser<'_> {
     /// Parses a recursive rule and then restores its depth.
     fn parse_nested(&mut self, rule: Rule, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
         let before = self.depth[rule as usize];
-        self.enter(rule)?;
+        self.enter_rule(rule)?;
         let parsed = parse(self)?;
         self.depth[rule as usize] = before;
         Ok(parsed)
@@ -153,11 +153,11 @@ impl Parser<'_> {
     fn parse_expr(&mut self) -> ParseResult {
         self.parse_nested(Rule::Expr, |p| {
             let condition = p.parse_or()?;
-            let Some(at) = p.take("?") else { return Ok(condition) };
+            let Some(at) = p.consume_symbol("?") else { return Ok(condition) };
             let yes = p.parse_or()?;
             p.expect(":")?;
             let no = p.parse_expr()?;
-            Ok(p.ast.call(at, "_?_:_", &[condition, yes, no]))
+            Ok(p.ast.add_call(at, "_?_:_", &[condition, yes, no]))
         })
     }
 
@@ -175,11 +175,11 @@ impl Parser<'_> {
         let first = term(self)?;
         let mut terms = vec![first];
         let mut place = None;
-        while let Some(at) = self.take(sign) {
+        while let Some(at) = self.consume_symbol(sign) {
             place = place.or(Some(at));
             terms.push(term(self)?);
         }
-        Ok(place.map_or(first, |at| self.ast.call(at, function, &terms)))
+        Ok(place.map_or(first, |at| self.ast.add_call(at, function, &terms)))
     }
 
     fn parse_binary(
@@ -192,11 +192,11 @@ impl Parser<'_> {
         while let Kind::Symbol(sign) = self.peek()
             && signs.contains(&sign)
         {
-            self.enter(rule)?;
+            self.enter_rule(rule)?;
             let at = self.advance().start as u32;
             let right = term(self)?;
             let function = if sign == "in" { "@in".to_owned() } else { format!("_{sign}_") };
-            left = self.ast.call(at, &function, &[left, right]);
+            left = self.ast.add_call(at, &function, &[left, right]);
         }
         Ok(left)
     }
@@ -215,12 +215,12 @@ impl Parser<'_> {
     /// Parses `!a` or `-a`. A minus before a number is part of the literal.
     fn parse_unary(&mut self) -> ParseResult {
         for (sign, function) in [("!", "!_"), ("-", "-_")] {
-            if !self.is_at(sign) || self.at_number() {
+            if !self.is_at_symbol(sign) || self.at_negative_number() {
                 continue;
             }
             let at = self.token().start as u32;
             let mut count = 0;
-            while self.take(sign).is_some() {
+            while self.consume_symbol(sign).is_some() {
                 count += 1;
             }
             if !starts_expression(self.peek()) {
@@ -232,7 +232,7 @@ impl Parser<'_> {
                 self.recovering = false;
             }
             let operand = self.parse_member()?;
-            return Ok(if count % 2 == 0 { operand } else { self.ast.call(at, function, &[operand]) });
+            return Ok(if count % 2 == 0 { operand } else { self.ast.add_call(at, function, &[operand]) });
         }
         self.parse_member()
     }
@@ -243,40 +243,40 @@ impl Parser<'_> {
             "extraneous input '{}' expecting {{'[', '{{', '(', '.', '-', '!', {START_TOKENS}",
             self.token_text()
         ));
-        Ok(self.skip())
+        Ok(self.skip_invalid_expression())
     }
 
-    fn at_number(&self) -> bool {
-        self.is_at("-") && matches!(self.peek_after(1), Kind::Int | Kind::Float)
+    fn at_negative_number(&self) -> bool {
+        self.is_at_symbol("-") && matches!(self.peek_after(1), Kind::Int | Kind::Float)
     }
 
     fn parse_member(&mut self) -> ParseResult {
         self.parse_nested(Rule::Member, |p| {
             let mut operand = p.parse_primary()?;
             loop {
-                if let Some(at) = p.take(".") {
+                if let Some(at) = p.consume_symbol(".") {
                     operand = p.parse_field(at, operand)?;
-                } else if let Some(at) = p.take("[") {
-                    let function = if p.take("?").is_some() { "_[?_]" } else { "_[_]" };
+                } else if let Some(at) = p.consume_symbol("[") {
+                    let function = if p.consume_symbol("?").is_some() { "_[?_]" } else { "_[_]" };
                     let index = if starts_expression(p.peek()) { p.parse_expr()? } else { p.recover_expression(true)? };
                     p.expect("]")?;
                     operand = p.call_or_macro(at, function, None, vec![operand, index]);
                 } else {
                     return Ok(operand);
                 }
-                p.enter(Rule::Member)?;
+                p.enter_rule(Rule::Member)?;
             }
         })
     }
 
     /// Parses `.name`, `.?name` or `.name(args)`.
     fn parse_field(&mut self, at: u32, operand: Id) -> ParseResult {
-        let optional = self.take("?").is_some();
+        let optional = self.consume_symbol("?").is_some();
         let token = self.token();
         if !matches!(token.kind, Kind::Ident | Kind::Escaped) {
             let shown = if token.kind == Kind::End { String::new() } else { self.token_text() };
             self.syntax_error(&format!("no viable alternative at input '.{shown}'"));
-            return Ok(self.skip());
+            return Ok(self.skip_invalid_expression());
         }
         self.advance();
         let name = self.text(token);
@@ -285,9 +285,9 @@ impl Parser<'_> {
         }
         if optional {
             let field = self.ast.add(token.start as u32, Node::Literal(Literal::Str(name.into())));
-            return Ok(self.ast.call(at, "_?._", &[operand, field]));
+            return Ok(self.ast.add_call(at, "_?._", &[operand, field]));
         }
-        if let Some(open) = self.take("(") {
+        if let Some(open) = self.consume_symbol("(") {
             let args = self.parse_args()?;
             return Ok(self.call_or_macro(open, &name, Some(operand), args));
         }
@@ -297,12 +297,12 @@ impl Parser<'_> {
     /// Parses the arguments after an opening parenthesis.
     fn parse_args(&mut self) -> Result<Vec<Id>, Abort> {
         let mut args = Vec::new();
-        if self.take(")").is_some() {
+        if self.consume_symbol(")").is_some() {
             return Ok(args);
         }
         loop {
             args.push(self.parse_expr()?);
-            if self.take(",").is_none() {
+            if self.consume_symbol(",").is_none() {
                 self.expect(")")?;
                 return Ok(args);
             }
@@ -339,7 +339,7 @@ impl Parser<'_> {
                 self.advance();
                 let mut elements = Vec::new();
                 self.parse_items("]", |p| {
-                    let optional = p.take("?").is_some();
+                    let optional = p.consume_symbol("?").is_some();
                     elements.push(Element { value: p.parse_expr()?, optional });
                     Ok(())
                 })?;
@@ -349,7 +349,7 @@ impl Parser<'_> {
                 self.advance();
                 let mut entries = Vec::new();
                 self.parse_items("}", |p| {
-                    let optional = p.take("?").is_some();
+                    let optional = p.consume_symbol("?").is_some();
                     let key = p.parse_expr()?;
                     p.expect(":")?;
                     entries.push(Entry { key, value: p.parse_expr()?, optional });
@@ -363,15 +363,15 @@ impl Parser<'_> {
 
     /// Parses elements up to the closing bracket. A trailing comma is allowed.
     fn parse_items(&mut self, close: &str, mut item: impl FnMut(&mut Self) -> Result<(), Abort>) -> Result<(), Abort> {
-        if !self.is_at(close) && !self.is_at(",") {
+        if !self.is_at_symbol(close) && !self.is_at_symbol(",") {
             item(self)?;
-            while self.is_at(",") && self.peek_after(1) != self.closing_token(close) {
+            while self.is_at_symbol(",") && self.peek_after(1) != self.closing_token(close) {
                 self.advance();
                 item(self)?;
             }
         }
-        self.take(",");
-        if self.take(close).is_some() {
+        self.consume_symbol(",");
+        if self.consume_symbol(close).is_some() {
             return Ok(());
         }
         let what = if self.peek_after(1) == self.closing_token(close) { "extraneous" } else { "mismatched" };
@@ -396,13 +396,13 @@ impl Parser<'_> {
         let name = self.text(token);
         if RESERVED.contains(&name.as_str()) {
             // Consume the arguments, if any, so that parsing can continue after the call.
-            if self.take("(").is_some() {
+            if self.consume_symbol("(").is_some() {
                 self.parse_args()?;
             }
             return Ok(self.error_node(at, format!("reserved identifier: {name}")));
         }
         let name = format!("{dot}{name}");
-        if let Some(open) = self.take("(") {
+        if let Some(open) = self.consume_symbol("(") {
             let args = self.parse_args()?;
             return Ok(self.call_or_macro(open, &name, None, args));
         }
@@ -411,13 +411,13 @@ impl Parser<'_> {
 
     fn parse_message(&mut self, dot: &str) -> ParseResult {
         let mut name = dot.to_owned();
-        while !self.is_at("{") {
+        while !self.is_at_symbol("{") {
             let token = self.advance();
             name.push_str(&self.text(token));
         }
         let at = self.advance().start as u32;
         self.parse_items("}", |p| {
-            p.take("?");
+            p.consume_symbol("?");
             if !matches!(p.peek(), Kind::Ident | Kind::Escaped) {
                 p.syntax_error(&format!(
                     "mismatched input '{}' expecting {{'}}', ',', '?', IDENTIFIER, ESC_IDENTIFIER}}",
@@ -433,7 +433,7 @@ impl Parser<'_> {
     }
 
     fn parse_literal(&mut self, at: u32) -> ParseResult {
-        let negative = self.at_number() && self.take("-").is_some();
+        let negative = self.at_negative_number() && self.consume_symbol("-").is_some();
         let token = self.token();
         let sign = if negative { "-" } else { "" };
         let text = self.text(token);

@@ -25,13 +25,13 @@ fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>> {
         if c == '\\' {
             read_escape(&mut rest, bytes, &mut out)?;
         } else {
-            push(&mut out, c);
+            push_utf8(&mut out, c);
         }
     }
     Ok(out)
 }
 
-fn push(out: &mut Vec<u8>, c: char) {
+fn push_utf8(out: &mut Vec<u8>, c: char) {
     out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
 }
 
@@ -58,7 +58,7 @@ fn read_escape(rest: &mut std::str::Chars<'_>, bytes: bool, out: &mut Vec<u8>) -
     };
     match u8::try_from(code) {
         Ok(byte) if bytes => out.push(byte),
-        _ => push(out, char::from_u32(code).ok_or("invalid unicode code point")?),
+        _ => push_utf8(out, char::from_u32(code).ok_or("invalid unicode code point")?),
     }
     Ok(())
 }

@@ -197,7 +197,7 @@ impl World {
             let deletes = matches!(change, Change::Deleted | Change::Ended(_, true));
             master.gate.push(Revision(master.received as u64), *change, deletes);
         }
-        while let Some((revision, change)) = master.gate.take(master.group.has_foreign_read_lease()) {
+        while let Some((revision, change)) = master.gate.pop_ready(master.group.has_foreign_read_lease()) {
             master.apply(revision, change);
         }
         if master.opens_at.is_some_and(|revision| master.applied >= revision) {
@@ -224,7 +224,7 @@ impl World {
     fn reads_are_current(&mut self) -> bool {
         let now = Instant(self.now * 1_000_000);
         for (me, master) in self.masters.iter().enumerate() {
-            if master.paused_until <= self.now && master.group.reads_until(&name(me)) > now {
+            if master.paused_until <= self.now && master.group.read_lease_deadline(&name(me)) > now {
                 self.alone += 1;
                 if master.applied < self.seen {
                     return false;

@@ -50,7 +50,7 @@ pub(crate) struct Backend {
 
 impl Backend {
     /// Returns None for a local APIService, which names no Service.
-    pub fn of(api_service: &Value) -> Option<Self> {
+    pub fn from_api_service(api_service: &Value) -> Option<Self> {
         let spec = api_service.get("spec")?;
         let service = spec.get("service").filter(|service| !service.is_null())?;
         let conditions = api_service.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
@@ -76,28 +76,28 @@ impl Backend {
         mut request: Request<Upload>,
         verify: bool,
     ) -> Result<Response<Incoming>, String> {
-        let address = locate::service(machinery, &self.namespace, &self.service, self.port)?;
+        let address = locate::service_endpoint(machinery, &self.namespace, &self.service, self.port)?;
         let host = HeaderValue::from_str(&address.to_string()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(HOST, host);
         // Only repeatable requests use the pool, because the server may close a pooled connection at any time.
         let reuses = verify && is_repeatable(&request);
         let (head, body) = request.into_parts();
-        if reuses && let Some(mut sender) = self.take(&address) {
-            let request = Request::from_parts(head.clone(), Upload::memory(Bytes::new()).forward());
+        if reuses && let Some(mut sender) = self.take_pooled(&address) {
+            let request = Request::from_parts(head.clone(), Upload::from_bytes(Bytes::new()).into_proxy_body());
             if let Ok(response) = sender.send_request(request).await {
-                self.keep(address, sender);
+                self.return_to_pool(address, sender);
                 return Ok(response);
             }
         }
         let ca = STANDARD.decode(&self.ca_bundle).map_err(|error| format!("caBundle: {error}"))?;
         let ca = (verify && !self.skips_verification).then_some(ca.as_slice());
-        let config = tls::front_proxy(ca, certificate).map_err(|error| error.to_string())?;
+        let config = tls::front_proxy_config(ca, certificate).map_err(|error| error.to_string())?;
         let name = format!("{}.{}.svc", self.service, self.namespace);
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, outbound::connect(&address, &name, config)).await;
         let mut sender = connected.unwrap_or_else(|_| Err(format!("dial tcp {address}: i/o timeout")))?;
-        let response = sender.send_request(Request::from_parts(head, body.forward())).await;
+        let response = sender.send_request(Request::from_parts(head, body.into_proxy_body())).await;
         if reuses {
-            self.keep(address, sender);
+            self.return_to_pool(address, sender);
         }
         response.map_err(|error| error.to_string())
     }
@@ -107,7 +107,7 @@ impl Backend {
         self.kept.lock().clear();
     }
 
-    fn take(&self, address: &Address) -> Option<SendRequest<Outgoing>> {
+    fn take_pooled(&self, address: &Address) -> Option<SendRequest<Outgoing>> {
         let mut kept = self.kept.lock();
         kept.retain(|connection| connection.used.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = kept.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
@@ -115,7 +115,7 @@ impl Backend {
     }
 
     /// Pools a connection. A full pool drops its oldest connection, which most likely carries a watch.
-    fn keep(&self, address: Address, sender: SendRequest<Outgoing>) {
+    fn return_to_pool(&self, address: Address, sender: SendRequest<Outgoing>) {
         let mut kept = self.kept.lock();
         if kept.len() >= POOLED_MAX {
             kept.remove(0);

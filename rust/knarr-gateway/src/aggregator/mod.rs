@@ -78,7 +78,7 @@ impl Aggregator {
 
     fn update(&self, key: &Bytes, record: Option<&Arc<Record>>) {
         let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());
-        let backend = object.as_ref().and_then(Backend::of).map(Arc::new);
+        let backend = object.as_ref().and_then(Backend::from_api_service).map(Arc::new);
         self.backends.rcu(|backends| {
             let mut backends = BTreeMap::clone(backends);
             match &backend {
@@ -121,7 +121,7 @@ impl Aggregator {
             headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
             identity::add_user_headers(&mut headers, &user).map_err(|status| status.message)?;
             let mut request =
-                Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
+                Request::get(path).body(Upload::from_bytes(Bytes::new())).map_err(|error| error.to_string())?;
             *request.headers_mut() = headers;
             let exchange = async {
                 let certificate = self.certificate.load_full();

@@ -17,7 +17,7 @@ use crate::gateway::Gateway;
 use crate::limits::clients::Client;
 use crate::limits::stream_usage;
 use crate::proxy::kubelet;
-use crate::proxy::raw::{self, end_to_end};
+use crate::proxy::raw::{self, end_to_end_headers};
 use crate::request_info::RequestInfo;
 use crate::wire::reply::{self, Reply};
 use crate::wire::upgrade;
@@ -56,10 +56,10 @@ impl Gateway {
             return Ok(reply::text(503, "service unavailable\n"));
         }
         // Each request has a connection of its own until the client has read the response.
-        let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
+        let usage = client.map(|client| self.clients.acquire_usage(client, user, 1, 0)).transpose()?;
         let protocol = upgrade::requested_protocol(&parts.headers);
         // Re-encode the query, so that the backend reads what was authorized. Go skips pairs with `;` or bad escapes.
-        let query = kubelet::query(&info.query.with_repeats());
+        let query = kubelet::encode_query(&info.query.pairs_with_repeats());
         let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);
         let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
@@ -74,8 +74,8 @@ impl Gateway {
         if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
         }
-        let mut reply = raw::relay(response, protocol, on_upgrade).await?;
-        stream_usage::hold(usage, &mut reply, peer);
+        let mut reply = raw::relay_response(response, protocol, on_upgrade).await?;
+        stream_usage::hold_until_closed(usage, &mut reply, peer);
         Ok(reply)
     }
 }
@@ -86,14 +86,14 @@ fn forwarded_headers(headers: &HeaderMap, protocol: Option<&str>, source: Option
         ![AUTHORIZATION, HOST].contains(name)
             && !["x-remote-", "impersonate-"].iter().any(|prefix| name.as_str().starts_with(prefix))
     };
-    let passed = end_to_end(headers).filter(|(name, _)| passes(name));
+    let passed = end_to_end_headers(headers).filter(|(name, _)| passes(name));
     let mut out: HeaderMap = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
     if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
         out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         out.insert(UPGRADE, protocol);
     }
     let source = source.map(|address| address.to_canonical().to_string());
-    let sources: Vec<&str> = upgrade::texts(headers, FORWARDED_FOR).chain(source.as_deref()).collect();
+    let sources: Vec<&str> = upgrade::header_items(headers, FORWARDED_FOR).chain(source.as_deref()).collect();
     if let Some(sources) = HeaderValue::from_str(&sources.join(", ")).ok().filter(|sources| !sources.is_empty()) {
         out.insert(FORWARDED_FOR, sources);
     }

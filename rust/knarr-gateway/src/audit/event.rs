@@ -35,7 +35,7 @@ pub(super) fn write_field(before: &str, text: &str, out: &mut Vec<u8>) {
 }
 
 /// Replaces the comma after the last item, if there is one, by a closing bracket.
-pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
+pub(super) fn close_bracket(bracket: u8, out: &mut Vec<u8>) {
     out.pop_if(|last| *last == b',');
     out.push(bracket);
 }
@@ -54,7 +54,7 @@ fn write_strings(texts: &[String], out: &mut Vec<u8>) {
         write_str(text, out);
         out.push(b',');
     }
-    close(b']', out);
+    close_bracket(b']', out);
     out.push(b',');
 }
 
@@ -74,10 +74,10 @@ pub(super) fn write_user(user: Option<&User>, out: &mut Vec<u8>) {
                 out.push(b':');
                 write_strings(values, out);
             }
-            close(b'}', out);
+            close_bracket(b'}', out);
         }
     }
-    close(b'}', out);
+    close_bracket(b'}', out);
 }
 
 /// Writes sourceIPs and userAgent. The last address is the connection's; the client may have forged the others.
@@ -91,7 +91,7 @@ pub(super) fn write_source(origin: &Origin<'_>, out: &mut Vec<u8>) {
             // Writing to a Vec cannot fail.
             let _ = write!(out, "\"{address}\",");
         }
-        close(b']', out);
+        close_bracket(b']', out);
     }
     match headers.get(USER_AGENT).map(|agent| agent.as_bytes()).unwrap_or_default() {
         [] => {}
@@ -166,7 +166,7 @@ impl ObjectRef {
     }
 
     /// Fills in the fields that only the body has.
-    pub fn complete(&mut self, object: &Value) {
+    pub fn fill_from_body(&mut self, object: &Value) {
         let Some(metadata) = object.get("metadata") else { return };
         for (known, field) in [
             (&mut self.namespace, "namespace"),
@@ -190,7 +190,7 @@ impl ObjectRef {
         write_member("\"apiVersion\":", &self.version, out);
         write_member("\"resourceVersion\":", &self.resource_version, out);
         write_member("\"subresource\":", &self.subresource, out);
-        close(b'}', out);
+        close_bracket(b'}', out);
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn current() -> Option<Arc<Trail>> {
 }
 
 /// Calls `note` if the current request is audited.
-pub(crate) fn with<T>(note: impl FnOnce(&Trail) -> T) -> Option<T> {
+pub(crate) fn with_current<T>(note: impl FnOnce(&Trail) -> T) -> Option<T> {
     TRAIL.try_with(|trail| trail.as_deref().map(note)).ok().flatten()
 }
 
@@ -133,7 +133,7 @@ impl Audit {
         Some(trail)
     }
 
-    pub(crate) fn metrics(&self, out: &mut String) {
+    pub(crate) fn write_metrics(&self, out: &mut String) {
         // Writing to a String cannot fail.
         let events = self.queues.first().map_or(0, |queue| queue.counts().events);
         write_header(out, "apiserver_audit_event_total", "counter", "Audit events generated.");
@@ -165,7 +165,7 @@ fn path_of(target: &Target<'_>, version: &str) -> String {
 }
 
 /// Normalizes a non-resource path, so that an unusual spelling cannot bypass a rule. None: it is normal already.
-fn routed_path(info: &RequestInfo<'_>) -> Option<String> {
+fn normalized_path(info: &RequestInfo<'_>) -> Option<String> {
     let path = info.path;
     let is_odd = info.resource.is_none() && (path.contains('%') || path.starts_with("//") || path.ends_with('/'));
     is_odd.then(|| format!("/{}", info.segments().unwrap_or_default().join("/")))
@@ -193,7 +193,7 @@ impl<'a> PendingRequest<'a> {
     }
 
     /// Begins the trail. `user` is None if authentication failed. Returns None if the request is not audited.
-    pub fn identified(mut self, user: Option<&User>) -> Option<Arc<Trail>> {
+    pub fn begin_trail(mut self, user: Option<&User>) -> Option<Arc<Trail>> {
         self.begin(user)
     }
 
@@ -201,7 +201,7 @@ impl<'a> PendingRequest<'a> {
         let (audit, received) = self.audit.take()?;
         let (parts, info) = (self.parts, self.info);
         let unusual = (info.verb.is_empty() && info.resource.is_none()).then(|| parts.method.as_str().to_lowercase());
-        let routed = routed_path(info);
+        let routed = normalized_path(info);
         let mut attributes = info.attributes();
         let treatment = if info.alias.is_some() {
             audit.policy.settings_for_alias(user, &attributes, routed.as_deref().unwrap_or(info.path))?

@@ -69,12 +69,12 @@ struct Rule {
 #[derive(Debug)]
 pub struct Policy(Vec<Rule>);
 
-fn items<'v>(of: &'v Value, field: &str) -> &'v [Value] {
+fn list_at<'v>(of: &'v Value, field: &str) -> &'v [Value] {
     of.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-fn texts(of: &Value, field: &str) -> Vec<String> {
-    items(of, field).iter().filter_map(Value::as_str).map(str::to_owned).collect()
+fn strings_at(of: &Value, field: &str) -> Vec<String> {
+    list_at(of, field).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 fn is_empty_or_contains(list: &[String], value: &str) -> bool {
@@ -85,13 +85,13 @@ impl Policy {
     /// policy: a valid audit.k8s.io/v1 Policy.
     pub fn new(policy: &Value) -> Self {
         let rule = |rule: &Value| {
-            let omitted = [texts(policy, "omitStages"), texts(rule, "omitStages")].concat();
+            let omitted = [strings_at(policy, "omitStages"), strings_at(rule, "omitStages")].concat();
             let managed_fields = [rule, policy].into_iter().find_map(|of| of.get("omitManagedFields")?.as_bool());
             let level = Level::ALL.into_iter().find(|level| level.name() == rule.str_at(&["level"]));
-            let resources = items(rule, "resources").iter().map(|of| GroupResources {
+            let resources = list_at(rule, "resources").iter().map(|of| GroupResources {
                 group: of.str_at(&["group"]).to_owned(),
-                resources: texts(of, "resources"),
-                names: texts(of, "resourceNames"),
+                resources: strings_at(of, "resources"),
+                names: strings_at(of, "resourceNames"),
             });
             Rule {
                 treatment: level.map(|level| AuditSettings {
@@ -99,21 +99,21 @@ impl Policy {
                     omitted: Stage::ALL.map(|stage| omitted.iter().any(|name| name == stage.name())),
                     omits_managed_fields: managed_fields.unwrap_or(false),
                 }),
-                users: texts(rule, "users"),
-                groups: texts(rule, "userGroups"),
-                verbs: texts(rule, "verbs"),
-                namespaces: texts(rule, "namespaces"),
+                users: strings_at(rule, "users"),
+                groups: strings_at(rule, "userGroups"),
+                verbs: strings_at(rule, "verbs"),
+                namespaces: strings_at(rule, "namespaces"),
                 resources: resources.collect(),
-                urls: texts(rule, "nonResourceURLs"),
+                urls: strings_at(rule, "nonResourceURLs"),
             }
         };
-        Self(items(policy, "rules").iter().map(rule).collect())
+        Self(list_at(policy, "rules").iter().map(rule).collect())
     }
 
     /// Returns None if the request is not audited. `user` is the sender before impersonation, or None if authentication
     /// failed.
     pub(crate) fn settings_for(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<AuditSettings> {
-        self.rule(user, request)?.treatment
+        self.matching_rule(user, request)?.treatment
     }
 
     /// Like `settings_for`, for a path that is an alias of a resource. Rules for the path apply only if no rule records
@@ -125,7 +125,7 @@ impl Policy {
         path: &str,
     ) -> Option<AuditSettings> {
         let by_path = Attributes { verb: request.verb, target: Target::Path(path) };
-        match self.rule(user, request) {
+        match self.matching_rule(user, request) {
             Some(rule) if rule.treatment.is_some() || !rule.resources.is_empty() || !rule.namespaces.is_empty() => {
                 rule.treatment
             }
@@ -133,7 +133,7 @@ impl Policy {
         }
     }
 
-    fn rule(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<&Rule> {
+    fn matching_rule(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<&Rule> {
         let matches = |rule: &&Rule| {
             rule.matches_user(user)
                 && is_empty_or_contains(&rule.verbs, request.verb)

@@ -23,7 +23,7 @@ impl Gateway {
         let audit = Arc::new(Audit::new(policy, queues, self.authorizer.clone(), types, self.clock.clone()));
         self.audit.set(audit.clone()).ok()?;
         let shown = audit.clone();
-        self.metrics.add_source(Box::new(move |out| shown.metrics(out)));
+        self.metrics.add_source(Box::new(move |out| shown.write_metrics(out)));
         Some(audit)
     }
 
@@ -42,7 +42,7 @@ impl Gateway {
             let (trail, content_type) = (trail.clone(), content_type.to_owned());
             Box::pin(self.offload.run(user, async move { trail.record_response(code, &content_type, &chunks) })).await;
         }
-        response.body_mut().keep(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
+        response.body_mut().attach_guard(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
     }
 
     /// Binds pods for a user who may do that in every namespace. Each binding is audited as a request of its own.

@@ -164,7 +164,7 @@ impl Trail {
     pub fn record_request(&self, body: RequestBody<'_>) {
         let findings = &mut *self.findings.lock();
         if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
-            reference.complete(object);
+            reference.fill_from_body(object);
         }
         if self.treatment.level == Level::Metadata || !findings.request.is_empty() || findings.truncated {
             return;
@@ -294,7 +294,7 @@ fn write_annotations(findings: &EventDetails, truncated: bool, out: &mut Vec<u8>
     if truncated {
         out.extend_from_slice(br#""audit.k8s.io/truncated":"true""#);
     }
-    event::close(b'}', out);
+    event::close_bracket(b'}', out);
 }
 
 impl Drop for Trail {

@@ -34,7 +34,7 @@ pub fn user(id: &str, secret: &str, now: i64, objects: &dyn Objects) -> Option<A
     if found.str_at(&["type"]) != SECRET_TYPE || !found.str_at(&["metadata", "deletionTimestamp"]).is_empty() {
         return None;
     }
-    let text = |key: &str| data(&found, key);
+    let text = |key: &str| secret_value(&found, key);
     // Comparing hashes makes the timing independent of where the texts differ.
     let same = |a: &str, b: &str| digest(&SHA256, a.as_bytes()).as_ref() == digest(&SHA256, b.as_bytes()).as_ref();
     if !same(&text("token-secret")?, secret) || text("token-id")? != id {
@@ -61,7 +61,7 @@ pub fn user(id: &str, secret: &str, now: i64, objects: &dyn Objects) -> Option<A
 }
 
 /// One decoded value of a Secret; None if it is missing or not text.
-fn data(secret: &Value, key: &str) -> Option<String> {
+fn secret_value(secret: &Value, key: &str) -> Option<String> {
     let text = secret.get("data")?.get(key)?.as_str()?;
     String::from_utf8(BASE64.decode(text).ok()?).ok()
 }

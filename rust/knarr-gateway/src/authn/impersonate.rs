@@ -8,7 +8,7 @@ use http::HeaderMap;
 use knarr_authz::{Attributes, Authorizer, Decision, Target, forbidden_message};
 use knarr_base::User;
 use knarr_machinery::{Resource, Status};
-use knarr_value::formats::{dns1123_label, dns1123_subdomain};
+use knarr_value::formats::{validate_dns1123_label, validate_dns1123_subdomain};
 
 const ANONYMOUS: &str = "system:anonymous";
 const AUTHENTICATED: &str = "system:authenticated";
@@ -39,7 +39,7 @@ pub fn impersonate(user: Arc<User>, headers: &HeaderMap, authorizer: &Authorizer
             )),
         }
     };
-    let account = service_account(name);
+    let account = parse_service_account(name);
     match account {
         Some((namespace, account)) => check("", "serviceaccounts", "", namespace, account)?,
         None => check("", "users", "", "", name)?,
@@ -86,9 +86,10 @@ fn requested_user(headers: &HeaderMap) -> Result<User, Status> {
 }
 
 /// Namespace and name, if a ServiceAccount could have this user name.
-fn service_account(user_name: &str) -> Option<(&str, &str)> {
+fn parse_service_account(user_name: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user_name.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
-    (dns1123_label(namespace).is_empty() && dns1123_subdomain(name).is_empty()).then_some((namespace, name))
+    (validate_dns1123_label(namespace).is_empty() && validate_dns1123_subdomain(name).is_empty())
+        .then_some((namespace, name))
 }
 
 #[cfg(test)]

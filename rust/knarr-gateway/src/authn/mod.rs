@@ -45,7 +45,7 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
         PeerCertificate::None => {}
         certificate => return certificate.user(now).cloned().map_or(Identity::Refused, Identity::User),
     }
-    let Some(token) = bearer(headers) else { return Identity::Anonymous };
+    let Some(token) = bearer_token(headers) else { return Identity::Anonymous };
     let found = match bootstrap::split_token(&token) {
         Some((id, secret)) => bootstrap::user(id, secret, now, objects),
         None => tokens.authenticate_peer(peer, &token, now, objects),
@@ -56,13 +56,13 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
     }
 }
 
-fn bearer(headers: &HeaderMap) -> Option<String> {
+fn bearer_token(headers: &HeaderMap) -> Option<String> {
     let in_header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, token) = value.trim().split_once(' ')?;
         // Other schemes are ignored, as in Kubernetes.
         (scheme.eq_ignore_ascii_case("bearer") && !token.trim().is_empty()).then(|| token.trim().to_owned())
     });
-    in_header.or_else(|| upgrade::requested_protocol(headers).and_then(|_| upgrade::bearer(headers)))
+    in_header.or_else(|| upgrade::requested_protocol(headers).and_then(|_| upgrade::subprotocol_token(headers)))
 }
 
 impl Gateway {
@@ -75,26 +75,26 @@ impl Gateway {
     ) -> Result<(Arc<User>, bool), Status> {
         let identity = || authenticate(peer, headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
         match identity() {
-            Identity::User(user) => return Ok((user, self.is_open(info))),
+            Identity::User(user) => return Ok((user, self.is_public_path(info))),
             // The cluster's own credentials come first, so they never wait for a provider.
             Identity::Refused if matches!(peer.certificate, PeerCertificate::None) => {
-                if let Some(token) = bearer(headers)
+                if let Some(token) = bearer_token(headers)
                     && let Some(result) = Box::pin(self.login.authenticate(&token)).await
                 {
-                    return result.map(|user| (user, self.is_open(info))).map_err(|_| Status::unauthorized());
+                    return result.map(|user| (user, self.is_public_path(info))).map_err(|_| Status::unauthorized());
                 }
             }
             Identity::Refused | Identity::Anonymous => {}
         }
         let decided = self.recheck_if_stale(|| match identity() {
-            Identity::User(user) => Ok((user, self.is_open(info))),
-            Identity::Anonymous => self.anonymous(info),
+            Identity::User(user) => Ok((user, self.is_public_path(info))),
+            Identity::Anonymous => self.identify_anonymous(info),
             Identity::Refused => Err(Status::unauthorized()),
         });
         decided.await
     }
 
-    fn is_open(&self, info: &RequestInfo<'_>) -> bool {
+    fn is_public_path(&self, info: &RequestInfo<'_>) -> bool {
         let below = |open: &String| {
             info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
@@ -106,8 +106,8 @@ impl Gateway {
     }
 
     /// [`Gateway::identify`] for a request without credentials.
-    fn anonymous(&self, info: &RequestInfo<'_>) -> Result<(Arc<User>, bool), Status> {
-        let open = self.is_open(info);
+    fn identify_anonymous(&self, info: &RequestInfo<'_>) -> Result<(Arc<User>, bool), Status> {
+        let open = self.is_public_path(info);
         if !self.login.allows_anonymous(info.path).unwrap_or(open) {
             return Err(Status::unauthorized());
         }
@@ -128,7 +128,7 @@ pub struct StoredObjects<'a>(pub &'a Machinery);
 impl StoredObjects<'_> {
     fn record(&self, plural: &str, namespace: &str, name: &str) -> Option<Arc<Record>> {
         let registry = self.0.registry();
-        let kind = registry.stored("", plural)?;
+        let kind = registry.find_storage_version("", plural)?;
         self.0.store().get(KeySpace::Cluster, &kind.key(namespace, name), None).ok()?
     }
 }

@@ -87,7 +87,7 @@ impl Revocations {
     pub fn follow(self: &Arc<Self>, store: &dyn Store) -> Result<(), StoreError> {
         store.subscribe(self.clone());
         let (page, _) = store.range(KeySpace::Cluster, PREFIX, PREFIX_END, None, 0)?;
-        for (name, time) in page.records.iter().filter_map(|(key, record)| entry(key, Some(record))) {
+        for (name, time) in page.records.iter().filter_map(|(key, record)| parse_host_secret(key, Some(record))) {
             // A concurrent change may have brought a later time already.
             self.valid_from(name).fetch_max(time, Ordering::Relaxed);
         }
@@ -95,7 +95,7 @@ impl Revocations {
     }
 
     /// Revokes the credentials issued to `host` before `valid_from` (seconds since the epoch).
-    pub fn set(&self, host: &str, valid_from: i64) {
+    pub fn set_valid_from(&self, host: &str, valid_from: i64) {
         if self.valid_from(host).swap(valid_from, Ordering::Relaxed) < valid_from {
             self.notify_listeners();
         }
@@ -121,7 +121,7 @@ impl Revocations {
 }
 
 /// Returns a host Secret's host name and `valid-from` time. The time is 0 if it is missing or the Secret is deleted.
-fn entry<'a>(key: &'a [u8], record: Option<&Arc<Record>>) -> Option<(&'a str, i64)> {
+fn parse_host_secret<'a>(key: &'a [u8], record: Option<&Arc<Record>>) -> Option<(&'a str, i64)> {
     let name = std::str::from_utf8(key.strip_prefix(PREFIX)?).ok()?;
     let time = record.and_then(|record| {
         let secret = stored::to_value(&record.value, record.mod_revision).ok()?;
@@ -134,8 +134,10 @@ fn entry<'a>(key: &'a [u8], record: Option<&Arc<Record>>) -> Option<(&'a str, i6
 impl Sink for Revocations {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster {
-            for (name, time) in changes.iter().filter_map(|change| entry(&change.key, change.record.as_ref())) {
-                self.set(name, time);
+            for (name, time) in
+                changes.iter().filter_map(|change| parse_host_secret(&change.key, change.record.as_ref()))
+            {
+                self.set_valid_from(name, time);
             }
         }
     }
@@ -150,7 +152,7 @@ mod tests {
         let (revocations, issuer) = (Revocations::default(), Issuer::default());
         let of = |host, since| Credential { issuer: issuer.clone(), holder: Some(revocations.holder(host, since)) };
         let all = [of("a", 100), of("a", 300), of("b", 100), Credential { issuer: issuer.clone(), holder: None }];
-        revocations.set("a", 300);
+        revocations.set_valid_from("a", 300);
         assert_eq!(all.each_ref().map(Credential::is_revoked), [true, false, false, false]);
         assert_eq!(all.each_ref().map(|other| all[0].covers(other)), [true, true, false, true]);
         assert!(!all[1].covers(&all[0]));

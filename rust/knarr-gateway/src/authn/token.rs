@@ -129,7 +129,7 @@ pub struct Claims {
     pub secret: Option<BoundObject>,
 }
 
-fn bound(parent: &Json, key: &str) -> Option<BoundObject> {
+fn parse_bound_object(parent: &Json, key: &str) -> Option<BoundObject> {
     let object = parent.get(key)?;
     let text = |key: &str| object.get(key).and_then(Json::as_str).unwrap_or_default().to_owned();
     Some(BoundObject { name: text("name"), uid: text("uid") })
@@ -153,10 +153,10 @@ impl Claims {
             not_before: json.get("nbf").and_then(Json::as_i64).unwrap_or(0),
             id: text("jti"),
             namespace: private.get("namespace")?.as_str()?.to_owned(),
-            account: bound(private, "serviceaccount")?,
-            pod: bound(private, "pod"),
-            node: bound(private, "node"),
-            secret: bound(private, "secret"),
+            account: parse_bound_object(private, "serviceaccount")?,
+            pod: parse_bound_object(private, "pod"),
+            node: parse_bound_object(private, "node"),
+            secret: parse_bound_object(private, "secret"),
         })
     }
 
@@ -451,7 +451,7 @@ mod tests {
             tokens.authenticate(&token, 1500, &objects).is_some()
         };
         assert_eq!(["u3", "another"].map(accepted), [true, true]);
-        tokens.revocations.set("n", 1001);
+        tokens.revocations.set_valid_from("n", 1001);
         assert_eq!(["u3", "another"].map(accepted), [true, false]);
     }
 

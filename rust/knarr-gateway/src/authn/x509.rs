@@ -20,7 +20,7 @@ pub struct Subject {
 
 /// The host in the subject's dnQualifier, `NAME:TIME`, which no signing request can choose. A kubelet's certificate, or
 /// one of an earlier release, has none: then the node is in the user's name, and the time is that of the signature.
-fn host(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
+fn host_and_join_time(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
     let stated = certificate.subject().iter_by_oid(&OID_X509_DN_QUALIFIER).find_map(|qualifier| {
         let (name, time) = qualifier.as_str().ok()?.rsplit_once(':')?;
         Some((name.to_owned(), time.parse().ok()?))
@@ -31,7 +31,7 @@ fn host(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> 
 
 /// None if the certificate contains no name. The chain must have been verified already. Source: apiserver
 /// `pkg/authentication/request/x509`.
-pub fn subject(leaf: &[u8]) -> Option<Subject> {
+pub fn parse_subject(leaf: &[u8]) -> Option<Subject> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
     let subject = certificate.subject();
     // Use the last common name, like Go. That is the name that kubectl shows to the approver of a request.
@@ -43,7 +43,7 @@ pub fn subject(leaf: &[u8]) -> Option<Subject> {
     let fingerprint = ring::digest::digest(&ring::digest::SHA256, leaf);
     let hex: String = fingerprint.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     let mut extra = vec![("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={hex}")])];
-    let host = host(&certificate, &name);
+    let host = host_and_join_time(&certificate, &name);
     if let Some((_, joined)) = host.as_ref().filter(|_| name.starts_with(NODE_PREFIX)) {
         extra.push((JOINED.to_owned(), vec![joined.to_string()]));
     }

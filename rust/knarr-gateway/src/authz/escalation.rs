@@ -63,15 +63,15 @@ impl Guard for EscalationGuard {
     }
 
     fn annotate(&self, annotations: Vec<(String, String)>) {
-        audit::with(|trail| annotations.into_iter().for_each(|(key, value)| trail.annotate(key, value)));
+        audit::with_current(|trail| annotations.into_iter().for_each(|(key, value)| trail.annotate(key, value)));
     }
 
     fn is_audited(&self) -> bool {
-        audit::with(|_| ()).is_some()
+        audit::with_current(|_| ()).is_some()
     }
 
     fn received(&self, body: RequestBody<'_>) {
-        audit::with(|trail| trail.record_request(body));
+        audit::with_current(|trail| trail.record_request(body));
     }
 
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
@@ -101,7 +101,7 @@ impl EscalationGuard {
         let aggregates =
             |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());
         // An aggregated role may include any current or future rule.
-        if (aggregates(new) || old.is_some_and(aggregates)) && check(&everything()).is_err() {
+        if (aggregates(new) || old.is_some_and(aggregates)) && check(&wildcard_rules()).is_err() {
             return Err(EscalationError::Forbidden(
                 "must have cluster-admin privileges to use the aggregationRule".to_owned(),
             ));
@@ -111,7 +111,7 @@ impl EscalationGuard {
 }
 
 /// Rules that allow all verbs on all resources and paths.
-fn everything() -> [Rule; 2] {
+fn wildcard_rules() -> [Rule; 2] {
     let paths = Rule { verbs: vec!["*".into()], urls: vec!["*".into()], ..Rule::default() };
-    [Rule::resources(&["*"], "*", &["*"]), paths]
+    [Rule::for_resources(&["*"], "*", &["*"]), paths]
 }

@@ -48,18 +48,18 @@ impl AuthzFeed {
         loop {
             let (page, _) = store.range(KeySpace::Cluster, &from, b"rbac.authorization.k8s.io0", None, PAGE)?;
             for (key, record) in &page.records {
-                feed.change(key, Some(record), None);
+                feed.apply_change(key, Some(record), None);
             }
             let Some((last, _)) = page.records.last().filter(|_| page.more) else { return Ok(()) };
             from = [last.as_ref(), b"\0"].concat();
         }
     }
 
-    fn change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {
+    fn apply_change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {
         if key.starts_with(PODS) {
             let (before, now) = (node_of(previous), node_of(record));
             if before != now || record.is_some_and(|record| may_gain_references(record)) {
-                [before, now].into_iter().flatten().for_each(|node| self.authorizer.pods_changed(&node));
+                [before, now].into_iter().flatten().for_each(|node| self.authorizer.invalidate_node(&node));
             }
         } else if key.starts_with(RBAC)
             && let Some((plural, namespace, name)) = split_key(key)
@@ -75,7 +75,7 @@ impl Sink for AuthzFeed {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster {
             for change in changes {
-                self.change(&change.key, change.record.as_ref(), change.previous.as_ref());
+                self.apply_change(&change.key, change.record.as_ref(), change.previous.as_ref());
             }
         }
     }

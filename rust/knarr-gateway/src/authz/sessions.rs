@@ -17,7 +17,7 @@ impl Gateway {
             return Ok(());
         }
         self.recheck_if_stale(|| self.authorize(user, &attributes)).await.inspect_err(|_| {
-            audit::with(|trail| trail.record_authorization(user, &attributes, Verdict::Forbid));
+            audit::with_current(|trail| trail.record_authorization(user, &attributes, Verdict::Forbid));
         })
     }
 }

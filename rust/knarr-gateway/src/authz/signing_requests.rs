@@ -69,15 +69,15 @@ impl Subject {
         let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
         let subject = &request.certification_request_info.subject;
         Some(Self {
-            common_names: subject.iter_common_name().map(text).collect(),
-            organizations: subject.iter_organization().map(text).collect(),
+            common_names: subject.iter_common_name().map(attribute_text).collect(),
+            organizations: subject.iter_organization().map(attribute_text).collect(),
         })
     }
 }
 
 /// Decodes a subject attribute. Signers also accept string types with two or four bytes per character; dropping the
 /// zero bytes makes ASCII names equal in all types.
-fn text(attribute: &AttributeTypeAndValue<'_>) -> String {
+fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> String {
     match attribute.as_str() {
         Ok(text) => text.to_owned(),
         Err(_) => attribute.as_slice().iter().filter(|byte| **byte != 0).map(|byte| char::from(*byte)).collect(),

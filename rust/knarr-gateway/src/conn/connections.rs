@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::conn::revocable::ConnectionCredentials;
-use crate::limits::clients::{Usage, host};
+use crate::limits::clients::{Usage, host_address};
 
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
@@ -40,7 +40,7 @@ pub struct StreamGuard {
 
 /// The order in which connections are closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum EvictionRank {
     /// Anonymous, and beyond the number that its address may have.
     Surplus,
     Anonymous,
@@ -62,17 +62,17 @@ impl State {
         self.open.iter().map(BTreeMap::len).sum()
     }
 
-    fn oldest(&self, rank: Rank) -> Option<&Arc<Connection>> {
+    fn oldest(&self, rank: EvictionRank) -> Option<&Arc<Connection>> {
         self.open[rank as usize].values().next()
     }
 
     fn has_stale_surplus(&self) -> bool {
-        self.open[Rank::Surplus as usize].len() >= SURPLUS_MAX
-            && self.oldest(Rank::Surplus).is_some_and(|oldest| oldest.opened.elapsed() >= SURPLUS_GRACE)
+        self.open[EvictionRank::Surplus as usize].len() >= SURPLUS_MAX
+            && self.oldest(EvictionRank::Surplus).is_some_and(|oldest| oldest.opened.elapsed() >= SURPLUS_GRACE)
     }
 
     fn find_idle(&mut self) -> Option<Arc<Connection>> {
-        let open = &self.open[Rank::Authenticated as usize];
+        let open = &self.open[EvictionRank::Authenticated as usize];
         for (number, connection) in open.range(self.searched..).chain(open.range(..self.searched)).take(IDLE_SEARCH_MAX)
         {
             self.searched = number + 1;
@@ -88,7 +88,7 @@ impl State {
         let Some(rank) = self.open.iter_mut().position(|open| open.remove(&connection.number).is_some()) else {
             return false;
         };
-        if rank == Rank::Anonymous as usize
+        if rank == EvictionRank::Anonymous as usize
             && let Some(count) = self.anonymous.get_mut(&connection.host)
         {
             *count -= 1;
@@ -111,9 +111,9 @@ impl Connections {
             let victim = {
                 let mut state = self.0.lock();
                 if state.len() < capacity && !state.has_stale_surplus() {
-                    return Some(self.insert(&mut state, host(address), Instant::now()));
+                    return Some(self.insert(&mut state, host_address(address), Instant::now()));
                 }
-                let anonymous = state.oldest(Rank::Surplus).or(state.oldest(Rank::Anonymous)).cloned();
+                let anonymous = state.oldest(EvictionRank::Surplus).or(state.oldest(EvictionRank::Anonymous)).cloned();
                 anonymous.or_else(|| state.find_idle())?
             };
             let left = grace.saturating_sub(victim.opened.elapsed());
@@ -147,8 +147,8 @@ impl Connections {
             tether: Arc::default(),
         });
         let of_host = state.anonymous.entry(host).or_default();
-        let rank = if *of_host < ANONYMOUS_PER_ADDRESS { Rank::Anonymous } else { Rank::Surplus };
-        *of_host += u32::from(rank == Rank::Anonymous);
+        let rank = if *of_host < ANONYMOUS_PER_ADDRESS { EvictionRank::Anonymous } else { EvictionRank::Surplus };
+        *of_host += u32::from(rank == EvictionRank::Anonymous);
         state.open[rank as usize].insert(connection.number, connection.clone());
         ConnectionGuard(connection)
     }
@@ -182,7 +182,7 @@ impl Connection {
 
     /// Counts the listener's anonymous connections, except those beyond their address's limit.
     pub(crate) fn anonymous_count(&self) -> usize {
-        self.all.0.lock().open[Rank::Anonymous as usize].len()
+        self.all.0.lock().open[EvictionRank::Anonymous as usize].len()
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {
@@ -193,7 +193,7 @@ impl Connection {
         if self.owner.set(owner).is_ok() {
             let mut state = self.all.0.lock();
             if state.remove(self) {
-                state.open[Rank::Authenticated as usize].insert(self.number, self.clone());
+                state.open[EvictionRank::Authenticated as usize].insert(self.number, self.clone());
             }
         }
     }
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_host_is_an_ipv4_address_or_an_ipv6_network() {
-        let of = |text: &str| host(text.parse().expect("an address")).to_string();
+        let of = |text: &str| host_address(text.parse().expect("an address")).to_string();
         assert_eq!([of("::ffff:10.0.0.1"), of("fd00:1:2:3:4::5")], ["10.0.0.1", "fd00:1:2:3::"]);
     }
 }

@@ -62,9 +62,9 @@ pub enum PeerCertificate {
 }
 
 impl PeerCertificate {
-    fn verified(chain: &[CertificateDer<'_>], tls: &ServerTls, revocations: &Revocations) -> Option<Self> {
+    fn from_chain(chain: &[CertificateDer<'_>], tls: &ServerTls, revocations: &Revocations) -> Option<Self> {
         let issuer = tls.issuer_of(chain)?;
-        let x509::Subject { mut user, not_after, host } = x509::subject(chain.first()?)?;
+        let x509::Subject { mut user, not_after, host } = x509::parse_subject(chain.first()?)?;
         user.groups.push("system:authenticated".to_owned());
         let holder = host.map(|(name, since)| revocations.holder(&name, since));
         Some(Self::User { user: Arc::new(user), not_after, credential: Credential { issuer, holder } })
@@ -115,7 +115,7 @@ pub async fn serve(
     let all = Connections::default();
     let swept = all.clone();
     let tethers = move || swept.list().iter().map(|connection| connection.tether.clone()).collect::<Vec<_>>();
-    let sweeping = tokio::spawn(revocable::sweep(tethers, [tls.changes(), revocations.changes()]));
+    let sweeping = tokio::spawn(revocable::close_revoked_connections(tethers, [tls.changes(), revocations.changes()]));
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {
@@ -148,7 +148,7 @@ pub async fn serve(
 }
 
 /// Use kernel probes instead of HTTP/2 pings, so that an idle connection needs no timer here.
-pub(crate) fn keep_alive(tcp: &TcpStream) {
+pub(crate) fn enable_keepalive(tcp: &TcpStream) {
     use std::os::fd::AsRawFd;
     for (level, option, value) in [
         (libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1),
@@ -178,13 +178,13 @@ async fn serve_connection(
 ) {
     // A failure does not matter here: the connection then works without these options.
     let _ = tcp.set_nodelay(true);
-    keep_alive(&tcp);
+    enable_keepalive(&tcp);
     let acceptor = TlsAcceptor::from(tls.config());
     let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await else { return };
     let session = stream.get_ref().1;
     let certificate = match session.peer_certificates() {
         None | Some([]) => PeerCertificate::None,
-        Some(chain) => PeerCertificate::verified(chain, &tls, &revocations).unwrap_or(PeerCertificate::Invalid),
+        Some(chain) => PeerCertificate::from_chain(chain, &tls, &revocations).unwrap_or(PeerCertificate::Invalid),
     };
     let tether = open.0.tether.clone();
     if let PeerCertificate::User { credential, .. } = &certificate {
@@ -202,7 +202,7 @@ async fn serve_connection(
             if answer.status() == http::StatusCode::SWITCHING_PROTOCOLS {
                 peer.connection.mark_upgraded();
             }
-            answer.body_mut().keep(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
+            answer.body_mut().attach_guard(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
             peer.pending_writes.add_urgent();
             Ok::<_, std::convert::Infallible>(answer)
         }
@@ -217,18 +217,18 @@ async fn serve_connection(
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_BYTES_MAX);
         let connection = builder.serve_connection(io, service);
-        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
     } else {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(SEND_BUFFER_BYTES);
         let connection = builder.serve_connection(io, service).with_upgrades();
-        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
     }
 }
 
 /// Drives a connection, and ignores its errors. When the server stops or a credential is revoked, the connection gets
 /// `grace` to end.
-async fn until_stopped<C, E>(
+async fn drive_until_stopped<C, E>(
     connection: C,
     shut_down: impl FnOnce(std::pin::Pin<&mut C>),
     mut stop: watch::Receiver<bool>,

@@ -28,9 +28,10 @@ where
     // Ignore errors: without TCP_NODELAY the connection is only slower.
     let _ = tcp.set_nodelay(true);
     // Without probes, a watch on a server whose host has died would stay open for ever.
-    listen::keep_alive(&tcp);
+    listen::enable_keepalive(&tcp);
     let name = ServerName::try_from(name.to_owned()).map_err(|error| error.to_string())?;
-    let stream = TlsConnector::from(config).connect(name, tcp).await.map_err(|error| tls::explain(&error))?;
+    let stream =
+        TlsConnector::from(config).connect(name, tcp).await.map_err(|error| tls::describe_handshake_error(&error))?;
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     tokio::spawn(connection.with_upgrades()); // its error also appears in the running request
     Ok(sender)

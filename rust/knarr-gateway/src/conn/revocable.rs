@@ -47,7 +47,7 @@ impl ConnectionCredentials {
     }
 
     /// If a credential is revoked, first requests a graceful shutdown (returns true), and next time fails the socket.
-    fn check(&self) -> bool {
+    fn close_if_revoked(&self) -> bool {
         if !self.credentials.lock().iter().any(Credential::is_revoked) {
             return false;
         }
@@ -66,7 +66,10 @@ impl ConnectionCredentials {
 }
 
 /// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
-pub async fn sweep(tethers: impl Fn() -> Vec<Arc<ConnectionCredentials>>, mut changes: [watch::Receiver<()>; 2]) {
+pub async fn close_revoked_connections(
+    tethers: impl Fn() -> Vec<Arc<ConnectionCredentials>>,
+    mut changes: [watch::Receiver<()>; 2],
+) {
     let [authorities, revocations] = &mut changes;
     loop {
         let changed = tokio::select! {
@@ -77,7 +80,7 @@ pub async fn sweep(tethers: impl Fn() -> Vec<Arc<ConnectionCredentials>>, mut ch
             return;
         }
         loop {
-            let ending = tethers().iter().filter(|tether| tether.check()).count();
+            let ending = tethers().iter().filter(|tether| tether.close_if_revoked()).count();
             // Sleep even if no connection is closing, so that a thousand joins do not cause a thousand sweeps.
             tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
             if ending == 0 {
@@ -145,11 +148,11 @@ mod tests {
         let (mut reader, mut writer) = tokio::io::split(RevocableStream { stream: near, tether: tether.clone() });
         let reading = tokio::spawn(async move { reader.read_u8().await });
         tokio::task::yield_now().await;
-        assert!(!tether.check());
+        assert!(!tether.close_if_revoked());
         issuer.retire();
-        assert!(tether.check() && tether.wait_for_revocation().now_or_never().is_some());
+        assert!(tether.close_if_revoked() && tether.wait_for_revocation().now_or_never().is_some());
         assert!(writer.write_all(b"a").await.is_ok());
-        assert!(!tether.check());
+        assert!(!tether.close_if_revoked());
         assert!(reading.await.expect("no panic").is_err() && writer.write_all(b"b").await.is_err());
     }
 }

@@ -38,7 +38,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// All certificates in a PEM text. Errors: there are none, or some are damaged.
-pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn parse_certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
         Ok(list) if list.is_empty() => Err(TlsError(format!("{what}: no certificate in the PEM"))),
@@ -48,13 +48,13 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
 }
 
 pub(crate) fn certified_key(certificate: &[u8], key: &[u8], what: &str) -> Result<CertifiedKey, TlsError> {
-    let chain = certificates(certificate, what)?;
+    let chain = parse_certificates(certificate, what)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError(format!("{what}: private key: {error}")))?;
     knarr_tls::certified_key(chain, key).map_err(|error| TlsError(format!("{what}: {error}")))
 }
 
 fn verifier(ca: &[u8], what: &str) -> Result<ServerVerifier, TlsError> {
-    ServerVerifier::with_roots(certificates(ca, what)?).map_err(|error| TlsError(format!("{what}: {error}")))
+    ServerVerifier::with_roots(parse_certificates(ca, what)?).map_err(|error| TlsError(format!("{what}: {error}")))
 }
 
 /// The certificate for new connections.
@@ -97,7 +97,7 @@ impl ClientTrust {
         alpn: Vec<Vec<u8>>,
     ) -> Result<Self, TlsError> {
         let verifier = |list| ClientVerifier::new(list).map_err(|error| TlsError(format!("client CA: {error}")));
-        let all = certificates(client_ca, "client CA")?;
+        let all = parse_certificates(client_ca, "client CA")?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError(error.to_string()))?
@@ -164,29 +164,32 @@ impl ServerTls {
 /// Settings for connections to kubelets: their certificates are verified with `ca`, and we present ours.
 pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let ours = SingleCertAndKey::from(certified_key(certificate, key, "kubelet client certificate")?);
-    Ok(Arc::new(client(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(ours))))
+    Ok(Arc::new(client_builder(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(ours))))
 }
 
 /// Settings for connections to pods. Any certificate is accepted, because we cannot verify them.
 pub fn insecure_config() -> Result<Arc<ClientConfig>, TlsError> {
-    Ok(Arc::new(client(ServerVerifier::insecure())?.with_no_client_auth()))
+    Ok(Arc::new(client_builder(ServerVerifier::insecure())?.with_no_client_auth()))
 }
 
 /// Settings for anonymous connections to masters and webhooks: their certificates are verified with `ca`, or, if that is
 /// empty, with the CAs of the system.
 pub fn config_with_ca(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
-    Ok(Arc::new(client(verifier)?.with_no_client_auth()))
+    Ok(Arc::new(client_builder(verifier)?.with_no_client_auth()))
 }
 
 /// Like [`config_with_ca`], but each new connection uses the current CAs in `file`.
 pub fn config_with_ca_file(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
-    Ok(Arc::new(client(verifier(ca, "CA")?.with_ca_file(file))?.with_no_client_auth()))
+    Ok(Arc::new(client_builder(verifier(ca, "CA")?.with_ca_file(file))?.with_no_client_auth()))
 }
 
 /// Settings for connections to aggregated API servers. ca: as for [`config_with_ca`]; None accepts any certificate.
-pub(crate) fn front_proxy(ca: Option<&[u8]>, ours: Option<Arc<CertifiedKey>>) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = client(match ca {
+pub(crate) fn front_proxy_config(
+    ca: Option<&[u8]>,
+    ours: Option<Arc<CertifiedKey>>,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = client_builder(match ca {
         None => ServerVerifier::insecure(),
         Some([]) => ServerVerifier::system(),
         Some(ca) => verifier(ca, "caBundle")?,
@@ -197,7 +200,7 @@ pub(crate) fn front_proxy(ca: Option<&[u8]>, ours: Option<Arc<CertifiedKey>>) ->
     }))
 }
 
-fn client(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
+fn client_builder(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError(error.to_string()))?;
@@ -205,7 +208,7 @@ fn client(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig, WantsC
 }
 
 /// Why a handshake failed, in the words of Go's client if it has any.
-pub fn explain(error: &std::io::Error) -> String {
+pub fn describe_handshake_error(error: &std::io::Error) -> String {
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let Some(rustls::Error::InvalidCertificate(why)) = cause else { return format!("tls: {error}") };

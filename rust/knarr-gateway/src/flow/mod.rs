@@ -24,7 +24,7 @@ use knarr_base::limits::UNREAD_BYTES_MAX;
 use knarr_machinery::Status;
 use knarr_store::{Store, StoreError};
 
-use crate::limits::shares::unless_stalled;
+use crate::limits::shares::wait_unless_stalled;
 use schemas::Table;
 use seats::{Seat, SeatOutcome, Seats};
 
@@ -102,7 +102,7 @@ impl Permit {
 struct InFlightGuard(Arc<AtomicUsize>);
 
 impl InFlightGuard {
-    fn one(counter: &Arc<AtomicUsize>) -> Self {
+    fn increment(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self(counter.clone())
     }
@@ -140,7 +140,7 @@ impl Flow {
     }
 
     /// Appends the flow control metrics.
-    pub fn metrics(&self, out: &mut String) {
+    pub fn write_metrics(&self, out: &mut String) {
         use std::fmt::Write as _;
         crate::metrics::write_header(out, "apiserver_current_inflight_requests", "gauge", "Requests in work.");
         // Writing to a String cannot fail.
@@ -148,7 +148,7 @@ impl Flow {
             let count = count.load(Ordering::Relaxed);
             let _ = writeln!(out, "apiserver_current_inflight_requests{{request_kind=\"{kind}\"}} {count}");
         }
-        self.seats.metrics(out);
+        self.seats.write_metrics(out);
     }
 }
 
@@ -171,7 +171,7 @@ impl SeatRequest {
             SeatOutcome::Taken(seat) => Some(seat),
             SeatOutcome::Refused => return Err(too_many_requests(level)),
             SeatOutcome::Waits(turn) => {
-                match unless_stalled(flow.limits.wait, || flow.seats.progress(level), turn).await {
+                match wait_unless_stalled(flow.limits.wait, || flow.seats.dequeued_count(level), turn).await {
                     Some(Ok(seat)) => Some(seat),
                     Some(Err(_)) | None => {
                         flow.seats.count_timeout();
@@ -180,7 +180,7 @@ impl SeatRequest {
                 }
             }
         };
-        let counted = InFlightGuard::one(if mutating { &flow.writes } else { &flow.reads });
+        let counted = InFlightGuard::increment(if mutating { &flow.writes } else { &flow.reads });
         Ok(Permit { _seat: seat, _counted: Some(counted), by: Some(by) })
     }
 }

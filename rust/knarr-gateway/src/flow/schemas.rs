@@ -84,11 +84,11 @@ impl Table {
     }
 }
 
-fn texts(value: &Value, field: &str) -> Vec<Str> {
-    items(value, field).iter().filter_map(Value::as_str).map(Str::from).collect()
+fn strings_at(value: &Value, field: &str) -> Vec<Str> {
+    list_at(value, field).iter().filter_map(Value::as_str).map(Str::from).collect()
 }
 
-fn items<'v>(value: &'v Value, field: &str) -> &'v [Value] {
+fn list_at<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
@@ -97,7 +97,7 @@ fn contains_or_wildcard(list: &[Str], wanted: &str) -> bool {
 }
 
 impl Rule {
-    fn of(value: &Value) -> Self {
+    fn from_value(value: &Value) -> Self {
         let subject = |each: &Value| {
             let text = |path: &[&str]| Str::from(each.str_at(path));
             match each.str_at(&["kind"]) {
@@ -107,17 +107,17 @@ impl Rule {
             }
         };
         let resource = |each: &Value| ResourceRule {
-            verbs: texts(each, "verbs"),
-            groups: texts(each, "apiGroups"),
-            resources: texts(each, "resources"),
-            namespaces: texts(each, "namespaces"),
+            verbs: strings_at(each, "verbs"),
+            groups: strings_at(each, "apiGroups"),
+            resources: strings_at(each, "resources"),
+            namespaces: strings_at(each, "namespaces"),
             cluster: each.get("clusterScope").and_then(Value::as_bool) == Some(true),
         };
-        let other = |each: &Value| (texts(each, "verbs"), texts(each, "nonResourceURLs"));
+        let other = |each: &Value| (strings_at(each, "verbs"), strings_at(each, "nonResourceURLs"));
         Self {
-            subjects: items(value, "subjects").iter().map(subject).collect(),
-            resources: items(value, "resourceRules").iter().map(resource).collect(),
-            others: items(value, "nonResourceRules").iter().map(other).collect(),
+            subjects: list_at(value, "subjects").iter().map(subject).collect(),
+            resources: list_at(value, "resourceRules").iter().map(resource).collect(),
+            others: list_at(value, "nonResourceRules").iter().map(other).collect(),
         }
     }
 
@@ -163,7 +163,7 @@ impl Subject {
     }
 }
 
-fn level(spec: &Value) -> Level {
+fn parse_level(spec: &Value) -> Level {
     if spec.str_at(&["type"]) == "Exempt" {
         return Level::Exempt;
     }
@@ -193,12 +193,12 @@ struct Feed {
 pub fn follow(store: &Arc<dyn Store>, seats: Arc<Seats>) -> Result<Arc<ArcSwap<Table>>, StoreError> {
     let table = Arc::new(ArcSwap::from_pointee(Table(Vec::new())));
     let feed = Arc::new(Feed { table: table.clone(), seats, objects: Mutex::default() });
-    feed.build(&Objects::new());
+    feed.rebuild_table(&Objects::new());
     store.subscribe(feed.clone());
     let (page, _) = store.range(KeySpace::Cluster, KEYS, KEYS_END, None, OBJECTS_MAX)?;
     let mut objects = feed.objects.lock();
-    page.records.iter().for_each(|(key, record)| put(&mut objects, key, Some(record)));
-    feed.build(&objects);
+    page.records.iter().for_each(|(key, record)| apply_record(&mut objects, key, Some(record)));
+    feed.rebuild_table(&objects);
     drop(objects);
     Ok(table)
 }
@@ -206,7 +206,7 @@ pub fn follow(store: &Arc<dyn Store>, seats: Arc<Seats>) -> Result<Arc<ArcSwap<T
 /// Schemas and levels by plural and name.
 type Objects = BTreeMap<(Str, Str), Value>;
 
-fn put(objects: &mut Objects, key: &[u8], record: Option<&Arc<Record>>) {
+fn apply_record(objects: &mut Objects, key: &[u8], record: Option<&Arc<Record>>) {
     let mut parts = std::str::from_utf8(key).unwrap_or_default().splitn(4, '/').skip(1);
     let (Some(plural), Some(_namespace), Some(name)) = (parts.next(), parts.next(), parts.next()) else { return };
     let key = (Str::from(plural), Str::from(name));
@@ -223,13 +223,13 @@ impl Sink for Feed {
             return;
         }
         let mut objects = self.objects.lock();
-        concerned.for_each(|change| put(&mut objects, &change.key, change.record.as_ref()));
-        self.build(&objects);
+        concerned.for_each(|change| apply_record(&mut objects, &change.key, change.record.as_ref()));
+        self.rebuild_table(&objects);
     }
 }
 
 impl Feed {
-    fn build(&self, objects: &Objects) {
+    fn rebuild_table(&self, objects: &Objects) {
         let of = |kind: &'static str| objects.iter().filter(move |((plural, _), _)| plural == kind);
         let fixed = |name: &str, spec: Value| (Str::from(name), (Str::default(), spec));
         let mut levels: BTreeMap<Str, (Str, Value)> = BTreeMap::from([
@@ -268,13 +268,14 @@ impl Feed {
                 level: wanted.into(),
                 uids: (header(&uid), header(level_uid)),
                 flows: Str::from(spec.str_at(&["distinguisherMethod", "type"])),
-                rules: items(&spec, "rules").iter().map(Rule::of).collect(),
+                rules: list_at(&spec, "rules").iter().map(Rule::from_value).collect(),
             };
             sorted.push((spec.get("matchingPrecedence").and_then(Value::as_i64).unwrap_or(0), name, schema));
         }
         sorted.sort_by(|(a, first, _), (b, second, _)| (a, first).cmp(&(b, second)));
         let table = Table(sorted.into_iter().map(|(_, _, schema)| schema).collect());
-        self.seats.set_levels(&levels.iter().map(|(name, (_, spec))| (name.as_str().into(), level(spec))).collect());
+        self.seats
+            .set_levels(&levels.iter().map(|(name, (_, spec))| (name.as_str().into(), parse_level(spec))).collect());
         self.table.store(Arc::new(table));
     }
 }
@@ -315,7 +316,9 @@ mod tests {
             (SCHEMAS, "dangling", schema("gone", 2, bob, pods())),
             (SCHEMAS, "health", schema("slow", 50, account, health)),
         ];
-        feed.build(&objects.into_iter().map(|(plural, name, object)| ((plural.into(), name.into()), object)).collect());
+        feed.rebuild_table(
+            &objects.into_iter().map(|(plural, name, object)| ((plural.into(), name.into()), object)).collect(),
+        );
         let sorted = |user: &User, verb: &str, target: Target<'_>| {
             let table = table.load();
             let sorted = table.classify(user, &Attributes { verb, target });

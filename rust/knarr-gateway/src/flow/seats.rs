@@ -166,7 +166,7 @@ impl Seats {
                 standing.waiting > 0 && standing.own.is_none_or(|own| standing.has_room(own, free))
             });
             let Some((name, standing)) = next else { return };
-            let Some(sender) = standing.next() else { return };
+            let Some(sender) = standing.pop_next_waiter() else { return };
             standing.busy += 1;
             *busy += 1;
             *waiting -= 1;
@@ -180,7 +180,7 @@ impl Seats {
     }
 
     /// A number that changes whenever the queues of a level move.
-    pub fn progress(&self, level: &str) -> u64 {
+    pub fn dequeued_count(&self, level: &str) -> u64 {
         self.state.lock().levels.get(level).map_or(0, |standing| standing.dequeued)
     }
 
@@ -188,7 +188,7 @@ impl Seats {
         self.state.lock().sent_away += 1;
     }
 
-    pub fn metrics(&self, out: &mut String) {
+    pub fn write_metrics(&self, out: &mut String) {
         let state = self.state.lock();
         let refused = state.levels.values().map(|standing| standing.refused).sum::<u64>() + state.sent_away;
         write_header(out, "apiserver_flowcontrol_rejected_requests_total", "counter", "Requests answered 429.");
@@ -214,7 +214,7 @@ impl LevelState {
     }
 
     /// The first request of the next flow in turn.
-    fn next(&mut self) -> Option<oneshot::Sender<Seat>> {
+    fn pop_next_waiter(&mut self) -> Option<oneshot::Sender<Seat>> {
         let flow = self.turns.pop_front()?;
         let queue = self.flows.get_mut(&flow)?;
         let sender = queue.pop_front();

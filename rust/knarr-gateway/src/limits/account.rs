@@ -35,7 +35,7 @@ pub struct OpenCounts {
 }
 
 impl OpenCounts {
-    pub fn paired_with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
+    pub fn counters_with_deltas(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
         let (connections, streams) = (connections as usize, streams as usize);
         [(&self.connections, connections), (&self.streams, streams), (&self.proxied, connections.min(streams))]
     }
@@ -98,14 +98,14 @@ impl Account {
         if body_bytes <= INLINE_BYTES_MAX {
             return Ok((request, None));
         }
-        let body = Box::pin(self.body_bytes.take_unless_stalled(units(body_bytes), wait)).await;
+        let body = Box::pin(self.body_bytes.take_unless_stalled(bytes_to_units(body_bytes), wait)).await;
         let body = body.ok_or_else(|| exceeded(format!("{} bytes of request bodies", self.body_bytes.size())))?;
         Ok((request, Some(body)))
     }
 
     /// Waits until the user may write an object of this size.
     pub async fn begin_write(&self, bytes: usize) -> Option<Units> {
-        if bytes <= SMALL_WRITE_BYTES { None } else { Some(self.write_bytes.take(units(bytes)).await) }
+        if bytes <= SMALL_WRITE_BYTES { None } else { Some(self.write_bytes.take(bytes_to_units(bytes)).await) }
     }
 
     /// Whether a recent request of the user has kept an I/O thread busy for long.
@@ -114,7 +114,7 @@ impl Account {
         until > 0 && self.created.elapsed().as_secs() < until
     }
 
-    fn charge(&self, step: Duration) {
+    fn charge_poll_time(&self, step: Duration) {
         self.computed.fetch_add(step.as_nanos() as u64, Ordering::Relaxed);
         if step >= SLOW_STEP {
             self.slow_until.store(self.created.elapsed().as_secs() + SLOW_SECONDS, Ordering::Relaxed);
@@ -122,7 +122,7 @@ impl Account {
     }
 
     /// Waits until everything else that is ready has run, once for each slice that the user has used.
-    async fn take_turn(&self) {
+    async fn yield_if_over_slice(&self) {
         let _first = self.pause.lock().await;
         if self.computed.load(Ordering::Relaxed) >= SLICE_NANOSECONDS {
             tokio::task::yield_now().await;
@@ -131,7 +131,7 @@ impl Account {
     }
 }
 
-fn units(bytes: usize) -> u32 {
+fn bytes_to_units(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
@@ -142,12 +142,12 @@ pub async fn run_fairly<F: Future>(account: Option<&Account>, mut work: Pin<&mut
     let mut turn = None;
     std::future::poll_fn(|cx| {
         if turn.is_some() || account.computed.load(Ordering::Relaxed) >= SLICE_NANOSECONDS {
-            ready!(turn.get_or_insert_with(|| Box::pin(account.take_turn())).as_mut().poll(cx));
+            ready!(turn.get_or_insert_with(|| Box::pin(account.yield_if_over_slice())).as_mut().poll(cx));
             turn = None;
         }
         let began = Instant::now();
         let polled: Poll<F::Output> = work.as_mut().poll(cx);
-        account.charge(began.elapsed());
+        account.charge_poll_time(began.elapsed());
         polled
     })
     .await
@@ -193,9 +193,9 @@ mod tests {
     #[test]
     fn only_a_long_step_makes_a_user_slow() {
         let account = Account::new(&FlowLimits::default());
-        (0..100).for_each(|_| account.charge(SLOW_STEP / 2));
+        (0..100).for_each(|_| account.charge_poll_time(SLOW_STEP / 2));
         assert!(!account.is_slow());
-        account.charge(SLOW_STEP);
+        account.charge_poll_time(SLOW_STEP);
         assert!(account.is_slow());
     }
 

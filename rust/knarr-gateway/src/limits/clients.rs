@@ -53,7 +53,7 @@ pub struct Usage {
 impl Drop for Usage {
     fn drop(&mut self) {
         for counts in [&self.client.open, &self.client.account.open] {
-            for (count, held) in counts.paired_with(self.connections, self.streams) {
+            for (count, held) in counts.counters_with_deltas(self.connections, self.streams) {
                 count.fetch_sub(held, Ordering::Relaxed);
             }
         }
@@ -79,7 +79,7 @@ pub struct Clients {
 }
 
 /// The part of an address that identifies a host. With IPv6, a host can use all addresses of its /64.
-pub fn host(address: IpAddr) -> IpAddr {
+pub fn host_address(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,
@@ -114,13 +114,13 @@ impl Clients {
     }
 
     /// Finds or creates the client of a request. Returns None if the user has no limits.
-    pub fn find(&self, user: &User, address: IpAddr) -> Option<Arc<Client>> {
+    pub fn find_or_create(&self, user: &User, address: IpAddr) -> Option<Arc<Client>> {
         if is_control_plane(user) {
             return None;
         }
         let key = match user.extra.iter().find(|(key, _)| key == POD_UID) {
             Some((_, pod)) => self.hasher.hash_one((&user.name, pod)),
-            None => self.hasher.hash_one((&user.name, host(address))),
+            None => self.hasher.hash_one((&user.name, host_address(address))),
         };
         let mut known = self.known.lock();
         if let Some(client) = known.clients.get(&key) {
@@ -161,13 +161,19 @@ impl Clients {
 
     /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
     /// Errors: 429 if the client or its user has too many.
-    pub fn open(&self, client: &Arc<Client>, user: &User, connections: u32, streams: u32) -> Result<Usage, Status> {
+    pub fn acquire_usage(
+        &self,
+        client: &Arc<Client>,
+        user: &User,
+        connections: u32,
+        streams: u32,
+    ) -> Result<Usage, Status> {
         // Returns the new count, or zero if nothing is added, so that this limit is not checked.
         let add = |(count, more): (&AtomicUsize, usize)| {
             if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
         };
         let [of_client, of_user] =
-            [&client.open, &client.account.open].map(|open| open.paired_with(connections, streams).map(add));
+            [&client.open, &client.account.open].map(|open| open.counters_with_deltas(connections, streams).map(add));
         let usage = Usage { client: client.clone(), connections, streams };
         let connections_max = if connections > 0 { self.limits.connections.min(files_max() / 8) } else { 0 };
         let names = ["connections", "watches and streams", "streams to nodes and pods"];

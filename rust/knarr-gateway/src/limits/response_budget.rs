@@ -39,38 +39,38 @@ impl ResponseBudget {
     /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
     /// After a write it gets a 504, because clients repeat a request after a 429.
     pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
-        let Some(pieces) = self.pieces(&reply) else { return reply };
+        let Some(pieces) = self.units_needed(&reply) else { return reply };
         match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
             Some(room) => self.attach_reservation(reply, room),
             None if mutating => {
                 reply::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
             }
-            None => self.too_many(),
+            None => self.budget_exceeded_reply(),
         }
     }
 
     /// Like `hold`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
     pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
-        let Some(pieces) = self.pieces(&reply) else { return reply };
+        let Some(pieces) = self.units_needed(&reply) else { return reply };
         if let Some(room) = self.budget.try_reserve(user, pieces) {
             return self.attach_reservation(reply, room);
         }
         drop(reply);
         let Some(room) = self.budget.reserve_unless_stalled(user, pieces, self.wait).await else {
-            return self.too_many();
+            return self.budget_exceeded_reply();
         };
         let reply = build().await;
         // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
-        if self.pieces(&reply).unwrap_or(0) as usize > 2 * room.units() {
-            self.too_many()
+        if self.units_needed(&reply).unwrap_or(0) as usize > 2 * room.units() {
+            self.budget_exceeded_reply()
         } else {
             self.attach_reservation(reply, room)
         }
     }
 
     /// The budget units that a response needs, capped to leave a share for other users. None for a small response.
-    fn pieces(&self, reply: &Reply) -> Option<u32> {
+    fn units_needed(&self, reply: &Reply) -> Option<u32> {
         let bytes = reply.body().memory_bytes();
         let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
         (bytes > SMALL_BYTES).then(|| pieces.min(self.pieces_max - self.pieces_max / SHARES))
@@ -81,11 +81,11 @@ impl ResponseBudget {
     }
 
     /// Bytes of unread responses, for /metrics.
-    pub fn bytes(&self) -> usize {
+    pub fn used_bytes(&self) -> usize {
         (self.pieces_max as usize - self.budget.available()) * PIECE_BYTES
     }
 
-    fn too_many(&self) -> Reply {
+    fn budget_exceeded_reply(&self) -> Reply {
         let all = self.pieces_max as usize * PIECE_BYTES;
         let message = format!(
             "the limit of unread responses is reached: {} bytes for one user, {all} for all",

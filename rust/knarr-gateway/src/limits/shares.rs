@@ -10,7 +10,11 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Waits in a queue for as long as it moves. None: `progress` has not changed for the time `wait`.
-pub async fn unless_stalled<T>(wait: Duration, progress: impl Fn() -> u64, turn: impl Future<Output = T>) -> Option<T> {
+pub async fn wait_unless_stalled<T>(
+    wait: Duration,
+    progress: impl Fn() -> u64,
+    turn: impl Future<Output = T>,
+) -> Option<T> {
     let mut turn = std::pin::pin!(turn);
     loop {
         let before = progress();
@@ -44,14 +48,14 @@ pub struct Units {
 }
 
 impl Units {
-    fn advance(&self) {
+    fn record_progress(&self) {
         self.pool.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl Drop for Units {
     fn drop(&mut self) {
-        self.advance();
+        self.record_progress();
         self.pool.free.add_permits(self.count as usize);
     }
 }
@@ -81,7 +85,7 @@ impl Pool {
 
     /// Like `take`; None if the holders of the units make no progress for the time `wait`.
     pub async fn take_unless_stalled(self: &Arc<Self>, count: u32, wait: Duration) -> Option<Units> {
-        unless_stalled(wait, || self.progress.load(Ordering::Relaxed), self.take(count)).await
+        wait_unless_stalled(wait, || self.progress.load(Ordering::Relaxed), self.take(count)).await
     }
 }
 
@@ -114,8 +118,8 @@ impl Reservation {
 
     /// Tells waiters that the holder is making progress.
     pub fn report_progress(&self) {
-        self.share.advance();
-        self.total.advance();
+        self.share.record_progress();
+        self.total.record_progress();
     }
 }
 
@@ -176,7 +180,7 @@ mod tests {
     async fn a_request_waits_only_while_the_queue_moves() {
         let looks = Cell::new(0);
         let progress = || looks.replace(looks.get() + 1).min(6);
-        assert_eq!(unless_stalled(Duration::from_millis(1), progress, std::future::pending::<()>()).await, None);
+        assert_eq!(wait_unless_stalled(Duration::from_millis(1), progress, std::future::pending::<()>()).await, None);
         assert_eq!(looks.get(), 8, "three waits with progress, and one without");
     }
 }

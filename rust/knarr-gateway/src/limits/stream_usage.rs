@@ -6,12 +6,12 @@ use crate::limits::clients::Usage;
 use crate::wire::reply::Reply;
 
 /// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
-pub fn hold(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
+pub fn hold_until_closed(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
     match (usage, peer) {
         (None, _) => {}
         (Some(usage), Some(peer)) if reply.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
             peer.connection.upgraded_usage.lock().push(usage);
         }
-        (usage, _) => reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() }),
+        (usage, _) => reply.body_mut().attach_guard(StreamGuard { usage, ..StreamGuard::default() }),
     }
 }

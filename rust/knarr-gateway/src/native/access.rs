@@ -6,7 +6,7 @@ use knarr_base::User;
 use knarr_machinery::{Cause, Status};
 use knarr_value::{FieldSelector, Value, value};
 
-use super::{Route, check_namespace, param, texts};
+use super::{Route, check_namespace, param, string_list};
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
 
@@ -26,32 +26,32 @@ pub const ROUTES: &[Route] = &[
 ];
 
 fn review_self(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
-    decide(gateway, &request.user, review)
+    fill_decision(gateway, &request.user, review)
 }
 
 fn review_subject(gateway: &Gateway, _: &ColdRequest, review: &mut Value) -> Result<(), Status> {
-    decide(gateway, &subject(review)?, review)
+    fill_decision(gateway, &parse_subject(review)?, review)
 }
 
 fn review_local_subject(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     let namespace = param(request, "namespace");
     check_namespace(review, namespace)?;
     validate_attributes(review)?;
-    let user = subject(review)?;
+    let user = parse_subject(review)?;
     if let Some(path) = review.path(&["spec", "nonResourceAttributes"]) {
         let wrong = format!("{}: disallowed on this kind of request", format_path_attributes(path));
-        return Err(invalid("spec.nonResourceAttributes", &wrong));
+        return Err(invalid_field_error("spec.nonResourceAttributes", &wrong));
     }
     let asked = review.str_at(&["spec", "resourceAttributes", "namespace"]);
     if asked != namespace {
         let wrong = format!("Invalid value: \"{asked}\": must match metadata.namespace");
-        return Err(invalid("spec.resourceAttributes.namespace", &wrong));
+        return Err(invalid_field_error("spec.resourceAttributes.namespace", &wrong));
     }
     review.set_path(&["metadata", "namespace"], namespace);
-    decide(gateway, &user, review)
+    fill_decision(gateway, &user, review)
 }
 
-fn invalid(field: &str, message: &str) -> Status {
+fn invalid_field_error(field: &str, message: &str) -> Status {
     let cause = Cause { reason: "FieldValueInvalid".to_owned(), message: message.to_owned(), field: field.to_owned() };
     // Kubernetes' message contains no kind here, because its decoded object no longer has it.
     Status::invalid(GROUP, "", "", vec![cause])
@@ -64,21 +64,24 @@ fn format_path_attributes(path: &Value) -> String {
 }
 
 /// The user in a review.
-fn subject(review: &Value) -> Result<User, Status> {
+fn parse_subject(review: &Value) -> Result<User, Status> {
     let at = |field: &str| review.path(&["spec", field]);
     let text = |field: &str| review.str_at(&["spec", field]).to_owned();
     let user = User {
         name: text("user"),
         uid: text("uid"),
-        groups: texts(at("groups")),
+        groups: string_list(at("groups")),
         extra: at("extra")
             .and_then(Value::as_map)
             .into_iter()
-            .flat_map(|extra| extra.iter().map(|(key, values)| (key.to_string(), texts(Some(values)))))
+            .flat_map(|extra| extra.iter().map(|(key, values)| (key.to_string(), string_list(Some(values)))))
             .collect(),
     };
     if user.name.is_empty() && user.groups.is_empty() {
-        return Err(invalid("spec.user", "Invalid value: \"\": at least one of user or group must be specified"));
+        return Err(invalid_field_error(
+            "spec.user",
+            "Invalid value: \"\": at least one of user or group must be specified",
+        ));
     }
     Ok(user)
 }
@@ -90,17 +93,17 @@ fn validate_attributes(review: &Value) -> Result<(), Status> {
         (Some(_), Some(path)) => {
             let wrong =
                 format!("{}: cannot be specified in combination with resourceAttributes", format_path_attributes(path));
-            Err(invalid("spec.nonResourceAttributes", &wrong))
+            Err(invalid_field_error("spec.nonResourceAttributes", &wrong))
         }
         (None, None) => {
             let wrong = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            Err(invalid("spec.resourceAttributes", &format!("Invalid value: null: {wrong}")))
+            Err(invalid_field_error("spec.resourceAttributes", &format!("Invalid value: null: {wrong}")))
         }
         _ => Ok(()),
     }
 }
 
-fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Status> {
+fn fill_decision(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Status> {
     validate_attributes(review)?;
     let path = review.path(&["spec", "nonResourceAttributes"]);
     let asked = path.or_else(|| review.path(&["spec", "resourceAttributes"])).unwrap_or(&Value::Null);
@@ -136,10 +139,10 @@ fn selected_node(selector: &Value) -> Option<String> {
     const FIELD: &str = "spec.nodeName";
     let requirements = selector.get("requirements").and_then(Value::as_list).unwrap_or_default();
     if requirements.is_empty() {
-        return FieldSelector::parse(selector.str_at(&["rawSelector"])).ok()?.requires_equal(FIELD).map(str::to_owned);
+        return FieldSelector::parse(selector.str_at(&["rawSelector"])).ok()?.required_value(FIELD).map(str::to_owned);
     }
     let of_node = requirements.iter().filter(|one| one.str_at(&["key"]) == FIELD && one.str_at(&["operator"]) == "In");
-    of_node.map(|one| texts(one.get("values"))).find(|values| values.len() == 1)?.pop()
+    of_node.map(|one| string_list(one.get("values"))).find(|values| values.len() == 1)?.pop()
 }
 
 fn set_status(review: &mut Value, status: Value) {

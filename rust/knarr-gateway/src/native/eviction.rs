@@ -46,12 +46,12 @@ impl ColdHandler for Evictions {
             let gateway = gateway.ok_or_else(shutdown_message)?;
             let mut warnings = Vec::new();
             let evicted = create(&gateway, &request, &mut warnings).await;
-            Ok(reply(evicted.and_then(|()| STATUS.encode(&gateway, &request, &created())), warnings))
+            Ok(reply(evicted.and_then(|()| STATUS.encode(&gateway, &request, &created_status())), warnings))
         })
     }
 }
 
-fn created() -> Value {
+fn created_status() -> Value {
     value!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201 })
 }
 
@@ -122,7 +122,7 @@ fn ignores_budgets(pod: &Value) -> bool {
         || !pod.str_at(&["metadata", "deletionTimestamp"]).is_empty()
 }
 
-fn number(object: &Value, path: &[&str]) -> i64 {
+fn integer_at(object: &Value, path: &[&str]) -> i64 {
     object.path(path).and_then(Value::as_i64).unwrap_or(0)
 }
 
@@ -131,36 +131,37 @@ fn conditions(object: &Value) -> &[Value] {
 }
 
 /// The condition of this type, if it has this status.
-fn condition<'v>(object: &'v Value, kind: &str, status: &str) -> Option<&'v Value> {
+fn find_condition<'v>(object: &'v Value, kind: &str, status: &str) -> Option<&'v Value> {
     conditions(object).iter().find(|one| one.str_at(&["type"]) == kind && one.str_at(&["status"]) == status)
 }
 
 /// Whether the pod is not ready, and may be evicted without being counted.
 fn may_evict_unready(pod: &Value, budget: &Value) -> bool {
-    if condition(pod, "Ready", "True").is_some() {
+    if find_condition(pod, "Ready", "True").is_some() {
         return false;
     }
     let (healthy, desired) =
-        (number(budget, &["status", "currentHealthy"]), number(budget, &["status", "desiredHealthy"]));
+        (integer_at(budget, &["status", "currentHealthy"]), integer_at(budget, &["status", "desiredHealthy"]));
     budget.str_at(&["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow" || (desired > 0 && healthy >= desired)
 }
 
-fn refused(why: String, retry_after: u32) -> Status {
+fn budget_violation_error(why: String, retry_after: u32) -> Status {
     let what = "Cannot evict pod as it would violate the pod's disruption budget.";
     Status::too_many_requests(what, retry_after).with_cause("DisruptionBudget", why, "")
 }
 
 fn stale_budget_error(budget: &Value) -> Status {
     let name = budget.str_at(&["metadata", "name"]);
-    refused(format!("The disruption budget {name} is still being processed by the server."), 10)
+    budget_violation_error(format!("The disruption budget {name} is still being processed by the server."), 10)
 }
 
 /// Why a budget allows no disruption. Its numbers mean nothing if the controller could not compute them.
 fn denial_reason(budget: &Value) -> String {
     let name = budget.str_at(&["metadata", "name"]);
-    let (needs, has) = (number(budget, &["status", "desiredHealthy"]), number(budget, &["status", "currentHealthy"]));
+    let (needs, has) =
+        (integer_at(budget, &["status", "desiredHealthy"]), integer_at(budget, &["status", "currentHealthy"]));
     let closed = format!("The disruption budget {name} does not allow evicting pods currently");
-    let said = condition(budget, ALLOWED, "False").map(|one| (one.str_at(&["reason"]), one.str_at(&["message"])));
+    let said = find_condition(budget, ALLOWED, "False").map(|one| (one.str_at(&["reason"]), one.str_at(&["message"])));
     match said.filter(|(_, message)| !message.is_empty()) {
         Some(("SyncFailed", message)) => format!("{closed} because it failed sync: {message}"),
         _ if has <= needs => format!("The disruption budget {name} needs {needs} healthy pods and has {has} currently"),
@@ -171,11 +172,11 @@ fn denial_reason(budget: &Value) -> String {
 
 /// Sets the condition of a budget whose last disruption was just taken.
 fn mark_exhausted(budget: &mut Value, now: &str) {
-    let since = condition(budget, ALLOWED, "False").map_or(now, |known| known.str_at(&["lastTransitionTime"]));
+    let since = find_condition(budget, ALLOWED, "False").map_or(now, |known| known.str_at(&["lastTransitionTime"]));
     let own = value!({
         "type": ALLOWED,
         "status": "False",
-        "observedGeneration": (number(budget, &["status", "observedGeneration"])),
+        "observedGeneration": (integer_at(budget, &["status", "observedGeneration"])),
         "lastTransitionTime": since,
         "reason": "InsufficientPods",
         "message": ""
@@ -225,7 +226,7 @@ impl NamespaceClient<'_> {
         };
         let request = Request {
             verb,
-            kind: machinery.registry().stored(group, plural).cloned().ok_or_else(Status::no_such_path)?,
+            kind: machinery.registry().find_storage_version(group, plural).cloned().ok_or_else(Status::no_such_path)?,
             namespace: self.namespace.into(),
             name: name.into(),
             subresource: subresource.into(),
@@ -261,8 +262,9 @@ impl NamespaceClient<'_> {
     async fn consume_disruption(&self, mut budget: Value, pod: &str, dry_run: bool) -> Result<(), Status> {
         let name = budget.str_at(&["metadata", "name"]).to_owned();
         for attempt in 0..TRIES {
-            let allowed = number(&budget, &["status", "disruptionsAllowed"]);
-            if number(&budget, &["status", "observedGeneration"]) < number(&budget, &["metadata", "generation"]) {
+            let allowed = integer_at(&budget, &["status", "disruptionsAllowed"]);
+            if integer_at(&budget, &["status", "observedGeneration"]) < integer_at(&budget, &["metadata", "generation"])
+            {
                 return Err(stale_budget_error(&budget));
             }
             let disrupted = budget.path(&["status", "disruptedPods"]).and_then(Value::as_map);
@@ -276,7 +278,7 @@ impl NamespaceClient<'_> {
                 return Err(status.with_cause("DisruptionBudget", cause, ""));
             }
             if allowed <= 0 {
-                return Err(refused(denial_reason(&budget), 0));
+                return Err(budget_violation_error(denial_reason(&budget), 0));
             }
             if dry_run {
                 return Ok(());
@@ -323,7 +325,7 @@ impl NamespaceClient<'_> {
     /// Writes the reason into the pod's status, and returns the updated pod.
     async fn add_disruption_condition(&self, pod: &Value, options: &Value) -> Result<Value, Status> {
         let name = pod.str_at(&["metadata", "name"]);
-        let known = condition(pod, "DisruptionTarget", "True").map(|known| known.str_at(&["lastTransitionTime"]));
+        let known = find_condition(pod, "DisruptionTarget", "True").map(|known| known.str_at(&["lastTransitionTime"]));
         let since = known.filter(|time| !time.is_empty()).map_or_else(|| self.now(), str::to_owned);
         let mut patch = value!({
             "status": {

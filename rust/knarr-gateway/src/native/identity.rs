@@ -7,7 +7,7 @@ use knarr_machinery::Status;
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, value};
 
-use super::{ObjectType, Route, decode_and_admit, reply, shutdown_message, texts};
+use super::{ObjectType, Route, decode_and_admit, reply, shutdown_message, string_list};
 use crate::authn::StoredObjects;
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
@@ -51,7 +51,7 @@ async fn review_token(
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
     }
-    let audiences = texts(review.path(&["spec", "audiences"]));
+    let audiences = string_list(review.path(&["spec", "audiences"]));
     let own = gateway.tokens.review(token, &audiences, gateway.now(), &StoredObjects(&gateway.machinery));
     let reviewed = match own {
         Some(found) => Some(Ok(found)),

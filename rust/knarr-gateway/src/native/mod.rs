@@ -182,7 +182,7 @@ impl ObjectType {
         value.set_path(&["kind"], kind);
         self.check_types(gateway, &value)?;
         let api_version = value.str_at(&["apiVersion"]);
-        crate::audit::with(|trail| {
+        crate::audit::with_current(|trail| {
             trail.record_request(RequestBody::Object { api_version, kind: self.kind, object: &value })
         });
         Ok(value)
@@ -241,7 +241,7 @@ fn param<'r>(request: &'r ColdRequest, name: &str) -> &'r str {
     request.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
 }
 
-fn texts(list: Option<&Value>) -> Vec<String> {
+fn string_list(list: Option<&Value>) -> Vec<String> {
     list.and_then(Value::as_list).unwrap_or_default().iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 

@@ -7,7 +7,7 @@ use knarr_machinery::{Cause, Resource, Status};
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, value};
 
-use super::{Route, check_namespace, param, texts};
+use super::{Route, check_namespace, param, string_list};
 use crate::authz::node_restriction::check_audience;
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
@@ -18,7 +18,7 @@ pub const ROUTES: &[Route] = &[(
     "/api/v1/namespaces/{namespace}/serviceaccounts/{name}/token",
     "authentication.k8s.io/v1",
     "TokenRequest",
-    create,
+    create_token,
 )];
 
 const SECONDS_MIN: i64 = 600;
@@ -30,7 +30,7 @@ const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// Kinds that a token can be bound to, and their plurals.
 const BINDABLE_KINDS: [(&str, &str); 3] = [("Pod", "pods"), ("Secret", "secrets"), ("Node", "nodes")];
 
-fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Result<(), Status> {
+fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Result<(), Status> {
     let (namespace, account) = (param(request, "namespace"), param(request, "name"));
     check_namespace(wanted, namespace)?;
     let whom = (("", "serviceaccounts"), "token", namespace, account);
@@ -45,26 +45,26 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
         }
     };
     let issuer = gateway.tokens.issuer();
-    let mut audiences = texts(wanted.path(&["spec", "audiences"]));
+    let mut audiences = string_list(wanted.path(&["spec", "audiences"]));
     if audiences.is_empty() {
         audiences.push(issuer.to_owned());
     }
     let reference = wanted.path(&["spec", "boundObjectRef"]).filter(|given| !given.is_null()).cloned();
-    let found = read(gateway, "serviceaccounts", namespace, account)?;
+    let found = read_core_object(gateway, "serviceaccounts", namespace, account)?;
     let (uid, given) = (found.str_at(&["metadata", "uid"]), wanted.str_at(&["metadata", "uid"]));
     if !given.is_empty() && given != uid {
         let why =
             format!("the UID in the token request ({given}) does not match the UID of the service account ({uid})");
         return Err(Status::conflict(Resource { group: GROUP, plural: "TokenRequest" }, account, why));
     }
-    check_seconds(seconds)?;
+    check_expiration_seconds(seconds)?;
     let issued = gateway.now();
     let mut bound = value!({
         "namespace": namespace,
         "serviceaccount": { "name": account, "uid": uid }
     });
     if let Some(reference) = &reference {
-        bind(gateway, namespace, account, reference, &mut bound)?;
+        add_bound_claims(gateway, namespace, account, reference, &mut bound)?;
     }
     let mut lives = seconds;
     if seconds == PROJECTED_SECONDS && bound.path(&["pod"]).is_some() && audiences == [issuer] {
@@ -73,7 +73,7 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
     }
     let list = || audiences.iter().map(String::as_str).collect::<Value>();
     let id = gateway.request_ids.next();
-    crate::audit::with(|trail| {
+    crate::audit::with_current(|trail| {
         trail.annotate("authentication.kubernetes.io/issued-credential-id", format!("JTI={id}"))
     });
     let claims = value!({
@@ -100,7 +100,7 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
     Ok(())
 }
 
-fn invalid(name: &str, causes: Vec<(&str, String)>) -> Status {
+fn invalid_request_error(name: &str, causes: Vec<(&str, String)>) -> Status {
     let causes = causes.into_iter().map(|(field, message)| Cause {
         reason: "FieldValueInvalid".to_owned(),
         message,
@@ -113,28 +113,34 @@ fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
     let given = wanted.str_at(&["metadata", "name"]);
     if !given.is_empty() && given != name {
         let wrong = format!("Invalid value: \"{given}\": must match the service account name if specified");
-        return Err(invalid(name, vec![("metadata.name", wrong)]));
+        return Err(invalid_request_error(name, vec![("metadata.name", wrong)]));
     }
     Ok(())
 }
 
-fn check_seconds(seconds: i64) -> Result<(), Status> {
+fn check_expiration_seconds(seconds: i64) -> Result<(), Status> {
     let wrong = match seconds {
         ..SECONDS_MIN => "less than 10 minutes",
         seconds if seconds > SECONDS_MAX => "larger than 2^32 seconds",
         _ => return Ok(()),
     };
     let wrong = format!("Invalid value: {seconds}: may not specify a duration {wrong}");
-    Err(invalid("", vec![("spec.expirationSeconds", wrong)]))
+    Err(invalid_request_error("", vec![("spec.expirationSeconds", wrong)]))
 }
 
-fn read(gateway: &Gateway, plural: &str, namespace: &str, name: &str) -> Result<Value, Status> {
+fn read_core_object(gateway: &Gateway, plural: &str, namespace: &str, name: &str) -> Result<Value, Status> {
     let found = gateway.machinery.read("", plural, namespace, name);
     found.ok_or_else(|| Status::not_found(Resource { group: "", plural }, name))
 }
 
 /// Adds the claims about the object that a token is bound to. It must exist, and a pod must run as this account.
-fn bind(gateway: &Gateway, namespace: &str, account: &str, reference: &Value, bound: &mut Value) -> Result<(), Status> {
+fn add_bound_claims(
+    gateway: &Gateway,
+    namespace: &str,
+    account: &str,
+    reference: &Value,
+    bound: &mut Value,
+) -> Result<(), Status> {
     let (kind, name) = (reference.str_at(&["kind"]), reference.str_at(&["name"]));
     let api_version = reference.str_at(&["apiVersion"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -145,7 +151,7 @@ fn bind(gateway: &Gateway, namespace: &str, account: &str, reference: &Value, bo
     if name.is_empty() {
         return Err(Status::bad_request("Name parameter required."));
     }
-    let found = read(gateway, plural, if kind == "Node" { "" } else { namespace }, name)?;
+    let found = read_core_object(gateway, plural, if kind == "Node" { "" } else { namespace }, name)?;
     if kind == "Pod" && found.str_at(&["spec", "serviceAccountName"]) != account {
         return Err(Status::bad_request(format!(
             "cannot bind token for serviceaccount \"{account}\" to pod running with different serviceaccount name."

@@ -30,7 +30,7 @@ pub trait Channels {
     }
 }
 
-pub fn message(output: Output) -> Message {
+pub fn to_message(output: Output) -> Message {
     match output {
         Output::Binary(bytes) => Message::Binary(bytes),
         Output::Text(text) => Message::Text(text.into()),
@@ -39,7 +39,7 @@ pub fn message(output: Output) -> Message {
 
 /// Writes everything, including through TLS: data that a full socket left in the session's buffer is sent only by a
 /// flush.
-pub async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
+pub async fn write_and_flush(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
 }
@@ -80,7 +80,7 @@ pub async fn relay(
                 }
                 session.output()
             };
-            if !output.is_empty() && write(&mut to_kubelet, &output).await.is_err() {
+            if !output.is_empty() && write_and_flush(&mut to_kubelet, &output).await.is_err() {
                 // After a write error, let the other direction drain the kubelet's output and end the relay.
                 std::future::pending::<()>().await;
             }
@@ -88,7 +88,7 @@ pub async fn relay(
     };
     let downwards = async {
         for output in greeting {
-            if to_client.send(message(output)).await.is_err() {
+            if to_client.send(to_message(output)).await.is_err() {
                 return;
             }
         }
@@ -112,7 +112,7 @@ pub async fn relay(
                 match event {
                     Event::Data { stream, data } => {
                         let Some(output) = channels.encode_output(stream, &data) else { continue };
-                        if to_client.send(message(output)).await.is_err() {
+                        if to_client.send(to_message(output)).await.is_err() {
                             break 'read;
                         }
                     }
@@ -123,7 +123,7 @@ pub async fn relay(
         }
         // The client may have disconnected already.
         if let Some(output) = channels.last() {
-            let _ = to_client.send(message(output)).await;
+            let _ = to_client.send(to_message(output)).await;
         }
         let _ = to_client.send(upgrade::close_message()).await;
     };
@@ -131,5 +131,5 @@ pub async fn relay(
         () = upwards => {}
         () = downwards => {}
     }
-    upgrade::finish(to_client, from_client).await;
+    upgrade::flush_and_close(to_client, from_client).await;
 }

@@ -21,7 +21,7 @@ use hyper::upgrade::OnUpgrade;
 use knarr_machinery::{Machinery, Status};
 use knarr_value::Value;
 
-use super::links::{Links, PageRewriter};
+use super::links::{LinkRewriter, PageRewriter};
 use super::locate::{self, Address};
 use super::raw::{self, Backend};
 use super::{Target, kubelet};
@@ -29,7 +29,7 @@ use crate::conn::tls;
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::body::ReplyBody;
-use crate::wire::reply::{Reply, failure};
+use crate::wire::reply::{Reply, failure_without_reason};
 use crate::wire::upgrade;
 use crate::wire::upload::Upload;
 
@@ -41,7 +41,7 @@ const CORS: [HeaderName; 4] = [
     ACCESS_CONTROL_ALLOW_ORIGIN,
 ];
 
-pub async fn answer(
+pub async fn proxy_to_pod(
     gateway: &Gateway,
     target: Target<'_>,
     body: Upload,
@@ -79,7 +79,7 @@ pub async fn answer(
     };
     let mut reply = raw::forward(target, &backend, body, client).await?;
     let before = whole.trim_end_matches('/').strip_suffix(info.rest).unwrap_or(whole);
-    let links = Links {
+    let links = LinkRewriter {
         prefix: before.trim_end_matches('/').to_owned(),
         client_host: backend.host,
         backend_host: address.to_string(),
@@ -90,7 +90,7 @@ pub async fn answer(
 
 /// Serves nodes/proxy. Only the kubelet's port gets our client certificate. That port may be on loopback, because the
 /// kubelet must present a certificate of the cluster. Any other port is treated like a pod's.
-pub async fn node(
+pub async fn proxy_to_node(
     gateway: &Gateway,
     target: Target<'_>,
     body: Upload,
@@ -98,7 +98,7 @@ pub async fn node(
 ) -> Result<Reply, Status> {
     let invalid = || Status::bad_request(format!("invalid node request {:?}", target.info.name));
     let name = ProxyName::parse(&target.info.name).ok_or_else(invalid)?;
-    let node = locate::address(&gateway.machinery, name.name)?;
+    let node = locate::kubelet_address(&gateway.machinery, name.name)?;
     let port = if name.port.is_empty() { node.port } else { name.port.parse().map_err(|_| invalid())? };
     let (address, tls) = if port == node.port {
         (node, Some(gateway.kubelets.load().tls.clone()))
@@ -109,8 +109,7 @@ pub async fn node(
         )
     };
     let path = target.query.append_to(&format!("/{}", target.info.rest));
-    let backend =
-        Backend { address: &address, path, host: address.to_string(), tls, unreachable: kubelet::unreachable };
+    let backend = Backend { address: &address, path, host: address.to_string(), tls, unreachable: kubelet::dial_error };
     raw::forward(target, &backend, body, client).await
 }
 
@@ -125,7 +124,7 @@ fn redirect_to_root(path: &str, query: &Query<'_>) -> Reply {
 }
 
 /// Rewrites redirects and links of pages, so that they lead through the proxy.
-fn rewrite_links(reply: &mut Reply, links: Links) {
+fn rewrite_links(reply: &mut Reply, links: LinkRewriter) {
     let headers = reply.headers_mut();
     for name in CORS {
         headers.remove(name);
@@ -219,7 +218,7 @@ fn pod_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> 
         "" => port_or_default(declared, name.https),
         port => port.parse().map_err(|_| {
             let why = format!("dial tcp: lookup tcp/{port}: unknown port");
-            failure(503, format!("error trying to reach service: {why}"))
+            failure_without_reason(503, format!("error trying to reach service: {why}"))
         })?,
     };
     validate_address(address_of(&pod), port)

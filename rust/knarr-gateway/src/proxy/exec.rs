@@ -16,9 +16,9 @@ use knarr_stream::remotecommand::{Streams, failure_status};
 use knarr_stream::spdy::{Headers, Role, Session, StreamId};
 use parking_lot::Mutex;
 
-use super::channels::{Channels, message};
+use super::channels::{Channels, to_message};
 use super::locate::Address;
-use super::{Kubelets, Target, channels, kubelet, locate, raw, upgrade_wanted};
+use super::{Kubelets, Target, channels, kubelet, locate, raw, require_upgrade};
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::reply::Reply;
@@ -27,21 +27,21 @@ use crate::wire::upgrade::{self, Socket};
 /// Maximum size of a kubelet's Status: an exit code or one sentence.
 const STATUS_BYTES_MAX: usize = 16 << 10;
 
-pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgrade>) -> Result<Reply, Status> {
+pub async fn serve_exec(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgrade>) -> Result<Reply, Status> {
     let verb = target.info.subresource.as_ref();
-    let (streams, command) = options(target.query);
+    let (streams, command) = parse_options(target.query);
     if !streams.stdin && !streams.stdout && !streams.stderr {
         return Err(Status::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
     }
     if verb == "exec" && command.is_empty() {
         return Err(Status::bad_request("you must specify at least one command for the container"));
     }
-    let wanted = upgrade_wanted(&target)?;
+    let wanted = require_upgrade(&target)?;
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
     let pod = locate::pod(&gateway.machinery, namespace, name)?;
-    let container = locate::container(&pod, target.query.get("container").unwrap_or_default())?;
+    let container = locate::select_container(&pod, target.query.get("container").unwrap_or_default())?;
     let unassigned = || Status::bad_request(format!("pod {name} does not have a host assigned"));
-    let node = locate::pod_node(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
+    let node = locate::pod_kubelet_address(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
     let path = format!("/{verb}/{namespace}/{name}/{container}?{}", kubelet_query(streams, &command));
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     if !wanted.eq_ignore_ascii_case("websocket") {
@@ -62,14 +62,14 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     let kubelets = gateway.kubelets.load_full();
     crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::websocket(client).await {
-            translate(socket, protocol, streams, &kubelets, &node, &path).await;
+            bridge_to_kubelet(socket, protocol, streams, &kubelets, &node, &path).await;
         }
     });
     Ok(reply)
 }
 
 /// The options in the client's query.
-fn options(query: &Query<'_>) -> (Streams, Vec<String>) {
+fn parse_options(query: &Query<'_>) -> (Streams, Vec<String>) {
     let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| query.flag(name));
     (Streams { stdin, stdout, stderr, tty }, query.all("command").map(str::to_owned).collect())
 }
@@ -78,10 +78,10 @@ fn kubelet_query(streams: Streams, command: &[String]) -> String {
     let flags = [("input", streams.stdin), ("output", streams.stdout), ("error", streams.stderr), ("tty", streams.tty)];
     let flags = flags.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name.to_owned(), "1".to_owned()));
     let words = command.iter().map(|word| ("command".to_owned(), word.clone()));
-    kubelet::query(&flags.chain(words).collect::<Vec<_>>())
+    kubelet::encode_query(&flags.chain(words).collect::<Vec<_>>())
 }
 
-async fn translate(
+async fn bridge_to_kubelet(
     mut socket: Socket,
     protocol: Protocol,
     streams: Streams,
@@ -97,7 +97,7 @@ async fn translate(
             let words = format!("Internal error occurred: {}", status.message);
             let text = if protocol.has_status() { failure_status(&words) } else { words };
             // The client may already be gone.
-            let _ = socket.send(message(protocol.encode(channel::ERROR, text.as_bytes()))).await;
+            let _ = socket.send(to_message(protocol.encode(channel::ERROR, text.as_bytes()))).await;
             let _ = socket.send(upgrade::close_message()).await;
         }
     }
@@ -192,8 +192,9 @@ mod tests {
 
     #[test]
     fn the_kubelets_query_has_its_own_names() {
-        let (streams, command) =
-            options(&Query::parse("command=sh&command=-c&command=ls+%2F&stdin=true&stdout=1&stderr=false&container=c"));
+        let (streams, command) = parse_options(&Query::parse(
+            "command=sh&command=-c&command=ls+%2F&stdin=true&stdout=1&stderr=false&container=c",
+        ));
         assert_eq!(command, ["sh", "-c", "ls /"]);
         assert_eq!(kubelet_query(streams, &command), "input=1&output=1&command=sh&command=-c&command=ls%20%2F");
     }

@@ -22,7 +22,7 @@ pub const PROTOCOLS: [Protocol; 2] = [Protocol::V4, Protocol::V4Base64];
 const PORTS_MAX: usize = CHANNELS_MAX as usize / 2;
 
 /// The ports in a query. Errors: 400 with kubelet's message.
-pub fn ports(query: &Query<'_>) -> Result<Vec<u16>, Status> {
+pub fn parse_ports(query: &Query<'_>) -> Result<Vec<u16>, Status> {
     let mut ports = Vec::new();
     for value in query.all("ports") {
         for text in value.split(',') {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn ports_are_read_from_the_query() {
-        let words = |query: &str| ports(&Query::parse(query)).map_err(|status| status.message);
+        let words = |query: &str| parse_ports(&Query::parse(query)).map_err(|status| status.message);
         assert_eq!(words("ports=80&ports=443,8080"), Ok(vec![80, 443, 8080]));
         assert_eq!(words("ports=0"), Err("port \"0\" must be > 0".to_owned()));
         assert_eq!(words("ports=http"), Err("unable to parse \"http\" as a port".to_owned()));

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::locate::Address;
-use crate::wire::reply::failure;
+use crate::wire::reply::failure_without_reason;
 
 /// The timeout for a kubelet to accept a connection, and to respond to an upgrade.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub type Outgoing = BoxBody<Bytes, hyper::Error>;
 
 /// Sends one request on a separate connection, with TLS if `tls` is given. Errors: the reason, similar to Go's
 /// messages.
-pub async fn exchange(
+pub async fn dial_and_send(
     to: &Address,
     tls: Option<Arc<ClientConfig>>,
     request: Request<Outgoing>,
@@ -49,16 +49,18 @@ pub async fn exchange(
         })?;
         // Ignore errors: without TCP_NODELAY the connection is only slower.
         let _ = tcp.set_nodelay(true);
-        let Some(tls) = tls else { return begin(tcp).await };
+        let Some(tls) = tls else { return start_http1(tcp).await };
         let name = ServerName::try_from(to.host.clone()).map_err(|error| error.to_string())?;
-        begin(TlsConnector::from(tls).connect(name, tcp).await.map_err(|error| format!("tls: {error}"))?).await
+        start_http1(TlsConnector::from(tls).connect(name, tcp).await.map_err(|error| format!("tls: {error}"))?).await
     };
     let dialled = tokio::time::timeout(CONNECT_TIMEOUT, dial).await;
     let mut sender = dialled.unwrap_or_else(|_| Err(format!("dial tcp {to}: i/o timeout")))?;
     sender.send_request(request).await.map_err(|error| error.to_string())
 }
 
-async fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<SendRequest<Outgoing>, String> {
+async fn start_http1(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<SendRequest<Outgoing>, String> {
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     // Ignore the result: connection errors also surface in the upgrade or the response body.
     tokio::spawn(async move {
@@ -68,14 +70,14 @@ async fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> 
 }
 
 /// The error for a kubelet that cannot be reached.
-pub fn unreachable(why: String) -> Status {
-    failure(500, format!("error dialing backend: {why}"))
+pub fn dial_error(why: String) -> Status {
+    failure_without_reason(500, format!("error dialing backend: {why}"))
 }
 
 impl Kubelets {
     /// Sends one request on a separate connection. Errors: the kubelet cannot be reached.
     pub async fn send(&self, to: &Address, request: Request<Outgoing>) -> Result<Response<Incoming>, Status> {
-        exchange(to, Some(self.tls.clone()), request).await.map_err(unreachable)
+        dial_and_send(to, Some(self.tls.clone()), request).await.map_err(dial_error)
     }
 
     /// Requests an upgrade to SPDY/3.1 from a kubelet. Errors: any response but 101, with the kubelet's message.
@@ -85,7 +87,7 @@ impl Kubelets {
         path: &str,
         headers: &[(HeaderName, HeaderValue)],
     ) -> Result<(hyper::upgrade::Upgraded, http::HeaderMap), Status> {
-        let mut request = request(Method::POST, to, path)?;
+        let mut request = empty_request(Method::POST, to, path)?;
         request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         request.headers_mut().insert(UPGRADE, HeaderValue::from_static("SPDY/3.1"));
         for (name, value) in headers {
@@ -93,26 +95,26 @@ impl Kubelets {
         }
         let response = match tokio::time::timeout(CONNECT_TIMEOUT, self.send(to, request)).await {
             Ok(response) => response?,
-            Err(_) => return Err(failure(504, format!("error dialing backend: {to} did not answer"))),
+            Err(_) => return Err(failure_without_reason(504, format!("error dialing backend: {to} did not answer"))),
         };
         if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status().as_u16();
             let text = read_error_message(response).await;
-            return Err(failure(code, format!("unable to upgrade connection: {text}")));
+            return Err(failure_without_reason(code, format!("unable to upgrade connection: {text}")));
         }
         let answered = response.headers().clone();
         let upgraded = hyper::upgrade::on(response)
             .await
-            .map_err(|error| failure(500, format!("unable to upgrade connection: {error}")))?;
+            .map_err(|error| failure_without_reason(500, format!("unable to upgrade connection: {error}")))?;
         Ok((upgraded, answered))
     }
 }
 
 /// A request without a body.
-pub fn request(method: Method, to: &Address, path: &str) -> Result<Request<Outgoing>, Status> {
+pub fn empty_request(method: Method, to: &Address, path: &str) -> Result<Request<Outgoing>, Status> {
     let empty = Empty::new().map_err(|never| match never {}).boxed();
     let built = Request::builder().method(method).uri(path).header(HOST, to.to_string()).body(empty);
-    built.map_err(|error| failure(500, format!("error dialing backend: {error}")))
+    built.map_err(|error| failure_without_reason(500, format!("error dialing backend: {error}")))
 }
 
 /// The message in a kubelet's error response.
@@ -125,7 +127,7 @@ pub async fn read_error_message(response: Response<Incoming>) -> String {
 }
 
 /// `name=value` pairs as a query.
-pub fn query(pairs: &[(String, String)]) -> String {
+pub fn encode_query(pairs: &[(String, String)]) -> String {
     let mut out = String::new();
     for (name, value) in pairs {
         if !out.is_empty() {
@@ -157,6 +159,6 @@ mod tests {
     #[test]
     fn queries_are_escaped() {
         let pairs = [("command".to_owned(), "sh -c 'a&b=é'".to_owned()), ("tty".to_owned(), "1".to_owned())];
-        assert_eq!(query(&pairs), "command=sh%20-c%20%27a%26b%3D%C3%A9%27&tty=1");
+        assert_eq!(encode_query(&pairs), "command=sh%20-c%20%27a%26b%3D%C3%A9%27&tty=1");
     }
 }

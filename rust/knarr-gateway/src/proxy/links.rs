@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 
 /// Tags with the attributes that contain a URL.
-const URLS: [(&str, &[&str]); 24] = [
+const URL_ATTRIBUTES: [(&str, &[&str]); 24] = [
     ("a", &["href"]),
     ("applet", &["codebase"]),
     ("area", &["href"]),
@@ -34,13 +34,13 @@ const URLS: [(&str, &[&str]); 24] = [
     ("video", &["poster", "src"]),
 ];
 /// Elements whose content is text, even if it looks like markup.
-const RAW: [&str; 7] = ["script", "style", "textarea", "title", "iframe", "noframes", "xmp"];
+const RAW_TEXT_ELEMENTS: [&str; 7] = ["script", "style", "textarea", "title", "iframe", "noframes", "xmp"];
 /// A tag that is longer than this is passed on unchanged.
 const TAG_BYTES_MAX: usize = 64 << 10;
 
 /// Rewrites the URLs of a proxied page for the client.
 #[derive(Clone, Debug)]
-pub struct Links {
+pub struct LinkRewriter {
     /// The proxy's path: `/api/v1/namespaces/NS/pods/POD/proxy`.
     pub prefix: String,
     /// The host in the client's request, which the page's links may contain.
@@ -49,7 +49,7 @@ pub struct Links {
     pub backend_host: String,
 }
 
-impl Links {
+impl LinkRewriter {
     /// The rewritten URL; None if no change is needed.
     pub fn rewrite(&self, url: &str) -> Option<String> {
         let (scheme, rest) = match url.split_once("://") {
@@ -74,14 +74,14 @@ impl Links {
 
 /// Rewrites a page as it arrives, in pieces of any size.
 pub struct PageRewriter {
-    links: Links,
+    links: LinkRewriter,
     pending: BytesMut,
     /// The delimiter that ends the current raw text: `</script`, `-->`.
     raw_until: Option<Vec<u8>>,
 }
 
 impl PageRewriter {
-    pub fn new(links: Links) -> Self {
+    pub fn new(links: LinkRewriter) -> Self {
         Self { links, pending: BytesMut::new(), raw_until: None }
     }
 
@@ -98,7 +98,7 @@ impl PageRewriter {
         self.pending.freeze()
     }
 
-    fn pass(&mut self, count: usize, out: &mut BytesMut) {
+    fn copy_through(&mut self, count: usize, out: &mut BytesMut) {
         out.extend_from_slice(&self.pending.split_to(count));
     }
 
@@ -107,45 +107,45 @@ impl PageRewriter {
         if let Some(end) = &self.raw_until {
             let found = self.pending.windows(end.len()).position(|window| window.eq_ignore_ascii_case(end));
             let count = found.unwrap_or((self.pending.len() + 1).saturating_sub(end.len()));
-            self.pass(count, out);
+            self.copy_through(count, out);
             if found.is_some() {
                 self.raw_until = None;
             }
             return found.is_some();
         }
         let text = self.pending.iter().position(|byte| *byte == b'<').unwrap_or(self.pending.len());
-        self.pass(text, out);
+        self.copy_through(text, out);
         match self.pending.get(1) {
             None => false,
             Some(b'!') if self.pending.len() < 4 => false,
             Some(b'!') if self.pending.starts_with(b"<!--") => {
-                self.pass(4, out);
+                self.copy_through(4, out);
                 self.raw_until = Some(b"-->".to_vec());
                 true
             }
-            Some(byte) if byte.is_ascii_alphabetic() => self.tag(out),
+            Some(byte) if byte.is_ascii_alphabetic() => self.rewrite_tag(out),
             Some(_) => {
-                self.pass(1, out);
+                self.copy_through(1, out);
                 true
             }
         }
     }
 
     /// Passes on the tag at the beginning of `pending`.
-    fn tag(&mut self, out: &mut BytesMut) -> bool {
+    fn rewrite_tag(&mut self, out: &mut BytesMut) -> bool {
         let Some(end) = tag_end(&self.pending) else {
             let long = self.pending.len() > TAG_BYTES_MAX;
             if long {
-                self.pass(1, out);
+                self.copy_through(1, out);
             }
             return long;
         };
         let tag = self.pending.split_to(end);
         let name_end = tag.iter().position(|byte| !byte.is_ascii_alphanumeric() && *byte != b'<').unwrap_or(end);
         let name = String::from_utf8_lossy(&tag[1..name_end]).to_ascii_lowercase();
-        let urls = URLS.iter().find(|(tag, _)| *tag == name).map_or(&[][..], |(_, attributes)| attributes);
+        let urls = URL_ATTRIBUTES.iter().find(|(tag, _)| *tag == name).map_or(&[][..], |(_, attributes)| attributes);
         let mut passed = 0;
-        for (attribute, value) in attributes(&tag, name_end) {
+        for (attribute, value) in parse_attributes(&tag, name_end) {
             let named = urls.iter().any(|url| attribute.eq_ignore_ascii_case(url.as_bytes()));
             let text = std::str::from_utf8(&tag[value.clone()]).ok().filter(|_| named);
             if let Some(moved) = text.and_then(|text| self.links.rewrite(text)) {
@@ -155,7 +155,7 @@ impl PageRewriter {
             }
         }
         out.extend_from_slice(&tag[passed..]);
-        if RAW.contains(&name.as_str()) {
+        if RAW_TEXT_ELEMENTS.contains(&name.as_str()) {
             self.raw_until = Some(format!("</{name}").into_bytes());
         }
         true
@@ -177,7 +177,7 @@ fn tag_end(tag: &[u8]) -> Option<usize> {
 }
 
 /// The attributes of a tag that have a value: the name, and the position of the value without its quotes.
-fn attributes(tag: &[u8], mut at: usize) -> Vec<(&[u8], std::ops::Range<usize>)> {
+fn parse_attributes(tag: &[u8], mut at: usize) -> Vec<(&[u8], std::ops::Range<usize>)> {
     let until = |from: usize, stop: &dyn Fn(u8) -> bool| {
         tag[from..].iter().position(|byte| stop(*byte)).map_or(tag.len(), |count| from + count)
     };
@@ -205,8 +205,8 @@ fn attributes(tag: &[u8], mut at: usize) -> Vec<(&[u8], std::ops::Range<usize>)>
 mod tests {
     use super::*;
 
-    fn links() -> Links {
-        Links { prefix: "/p/proxy".into(), client_host: "api:6443".into(), backend_host: "10.0.0.7:80".into() }
+    fn links() -> LinkRewriter {
+        LinkRewriter { prefix: "/p/proxy".into(), client_host: "api:6443".into(), backend_host: "10.0.0.7:80".into() }
     }
 
     #[test]

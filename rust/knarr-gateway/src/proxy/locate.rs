@@ -31,7 +31,7 @@ pub fn next_round_robin() -> usize {
 }
 
 /// An address of a Service for a webhook or an aggregated API. Administrators choose these, so it may be any address.
-pub fn service(machinery: &Machinery, namespace: &str, name: &str, port: u16) -> Result<Address, String> {
+pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port: u16) -> Result<Address, String> {
     let service = machinery.read("", "services", namespace, name);
     let service = service.ok_or_else(|| format!("service {name:?} not found"))?;
     if service.str_at(&["spec", "type"]) == "ExternalName" {
@@ -120,16 +120,16 @@ pub fn pod(machinery: &Machinery, namespace: &str, name: &str) -> Result<Value, 
 }
 
 /// The names of all containers: init, ordinary, ephemeral.
-fn containers(pod: &Value) -> Vec<&str> {
+fn container_names(pod: &Value) -> Vec<&str> {
     let kinds = ["initContainers", "containers", "ephemeralContainers"];
     let lists = kinds.iter().filter_map(|kind| pod.path(&["spec", kind]).and_then(Value::as_list));
     lists.flatten().map(|container| container.str_at(&["name"])).collect()
 }
 
 /// The requested container, or the only one. Errors: 400 with Kubernetes' message.
-pub fn container(pod: &Value, wanted: &str) -> Result<String, Status> {
+pub fn select_container(pod: &Value, wanted: &str) -> Result<String, Status> {
     let name = pod.str_at(&["metadata", "name"]);
-    let all = containers(pod);
+    let all = container_names(pod);
     if !wanted.is_empty() {
         return if all.contains(&wanted) {
             Ok(wanted.to_owned())
@@ -147,19 +147,22 @@ pub fn container(pod: &Value, wanted: &str) -> Result<String, Status> {
 }
 
 /// The address of the pod's kubelet; None if the pod has no node yet. Errors: the node is gone or has no address.
-pub fn pod_node(machinery: &Machinery, pod: &Value) -> Result<Option<Address>, Status> {
+pub fn pod_kubelet_address(machinery: &Machinery, pod: &Value) -> Result<Option<Address>, Status> {
     match pod.str_at(&["spec", "nodeName"]) {
         "" => Ok(None),
-        node => address(machinery, node).map(Some),
+        node => kubelet_address(machinery, node).map(Some),
     }
 }
 
 /// The address of a node's kubelet.
-pub fn address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
+pub fn kubelet_address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
     let missing = || Status::not_found(Resource { group: "", plural: "nodes" }, name);
     let node = machinery.read("", "nodes", "", name).ok_or_else(missing)?;
     address_of(&node).ok_or_else(|| {
-        crate::wire::reply::failure(500, format!("no preferred addresses found; known addresses: [] (node {name})"))
+        crate::wire::reply::failure_without_reason(
+            500,
+            format!("no preferred addresses found; known addresses: [] (node {name})"),
+        )
     })
 }
 
@@ -184,11 +187,11 @@ mod tests {
     fn a_container_is_named_or_the_only_one() {
         let one =
             value(r#"{"metadata":{"name":"p"},"spec":{"initContainers":[{"name":"i"}],"containers":[{"name":"c"}]}}"#);
-        assert_eq!(container(&one, "").expect("the only one"), "c");
-        assert_eq!(container(&one, "i").expect("an init container"), "i");
-        assert_eq!(container(&one, "x").expect_err("unknown").message, "container x is not valid for pod p");
+        assert_eq!(select_container(&one, "").expect("the only one"), "c");
+        assert_eq!(select_container(&one, "i").expect("an init container"), "i");
+        assert_eq!(select_container(&one, "x").expect_err("unknown").message, "container x is not valid for pod p");
         let two = value(r#"{"metadata":{"name":"p"},"spec":{"containers":[{"name":"a"},{"name":"b"}]}}"#);
-        let message = container(&two, "").expect_err("which?").message;
+        let message = select_container(&two, "").expect_err("which?").message;
         assert_eq!(message, "a container name must be specified for pod p, choose one of: [a b]");
     }
 

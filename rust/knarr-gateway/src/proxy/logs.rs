@@ -8,7 +8,7 @@ use super::{Target, kubelet, locate};
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::body::{BodyError, ReplyBody};
-use crate::wire::reply::{Reply, TEXT, failure, reply};
+use crate::wire::reply::{Reply, TEXT, failure_without_reason, reply};
 
 /// Query parameters passed on to the kubelet, and whether each is a boolean.
 const PARAMETERS: [(&str, bool); 8] = [
@@ -22,17 +22,17 @@ const PARAMETERS: [(&str, bool); 8] = [
     ("stream", false),
 ];
 
-pub async fn answer(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Status> {
+pub async fn serve_log(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Status> {
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
-    let pairs = parameters(target.query, name)?;
+    let pairs = kubelet_parameters(target.query, name)?;
     let pod = locate::pod(&gateway.machinery, namespace, name)?;
-    let container = locate::container(&pod, target.query.get("container").unwrap_or_default())?;
+    let container = locate::select_container(&pod, target.query.get("container").unwrap_or_default())?;
     // A pod without a node has no log yet: return an empty one, as in Kubernetes.
-    let Some(node) = locate::pod_node(&gateway.machinery, &pod)? else {
+    let Some(node) = locate::pod_kubelet_address(&gateway.machinery, &pod)? else {
         return Ok(reply(200, TEXT, ReplyBody::Empty));
     };
-    let path = format!("/containerLogs/{namespace}/{name}/{container}?{}", kubelet::query(&pairs));
-    let response = gateway.kubelets.load_full().send(&node, kubelet::request(Method::GET, &node, &path)?).await?;
+    let path = format!("/containerLogs/{namespace}/{name}/{container}?{}", kubelet::encode_query(&pairs));
+    let response = gateway.kubelets.load_full().send(&node, kubelet::empty_request(Method::GET, &node, &path)?).await?;
     match response.status().as_u16() {
         200..=206 => {
             let content_type = response.headers().get(http::header::CONTENT_TYPE).cloned();
@@ -51,13 +51,13 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Stat
         }
         code => {
             let text = kubelet::read_error_message(response).await;
-            Err(failure(code, format!("the server responded with the status code {code}: {text}")))
+            Err(failure_without_reason(code, format!("the server responded with the status code {code}: {text}")))
         }
     }
 }
 
 /// The parameters for the kubelet. Errors: 422 with Kubernetes' messages for PodLogOptions.
-fn parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, String)>, Status> {
+fn kubelet_parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, String)>, Status> {
     let mut pairs: Vec<(String, String)> = Vec::new();
     let mut causes = Vec::new();
     for (key, value) in query.pairs() {
@@ -78,7 +78,7 @@ fn parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, String)>, St
                 .parse()
                 .map_err(|_| Status::bad_request(format!("strconv.ParseInt: parsing {value:?}: invalid syntax")))?;
             if number < least {
-                causes.push(invalid(known, &format!("Invalid value: {number}: {words}"), "FieldValueInvalid"));
+                causes.push(field_cause(known, &format!("Invalid value: {number}: {words}"), "FieldValueInvalid"));
             }
         }
         pairs.push(((*known).to_owned(), value.to_owned()));
@@ -86,12 +86,12 @@ fn parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, String)>, St
     let given = |wanted: &str| pairs.iter().any(|(key, _)| key == wanted);
     if given("sinceSeconds") && given("sinceTime") {
         let words = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified";
-        causes.push(invalid("", words, "FieldValueForbidden"));
+        causes.push(field_cause("", words, "FieldValueForbidden"));
     }
     if causes.is_empty() { Ok(pairs) } else { Err(Status::invalid("", "PodLogOptions", name, causes)) }
 }
 
-fn invalid(field: &str, message: &str, reason: &str) -> Cause {
+fn field_cause(field: &str, message: &str, reason: &str) -> Cause {
     Cause { reason: reason.to_owned(), message: message.to_owned(), field: field.to_owned() }
 }
 
@@ -101,15 +101,18 @@ mod tests {
 
     #[test]
     fn options_are_checked_and_passed_on() {
-        let pairs = parameters(&Query::parse("container=c&follow=true&previous=false&tailLines=5&pretty=1"), "p")
-            .expect("good");
-        assert_eq!(kubelet::query(&pairs), "follow=true&tailLines=5");
-        let status = parameters(&Query::parse("tailLines=-1"), "p").expect_err("negative");
+        let pairs =
+            kubelet_parameters(&Query::parse("container=c&follow=true&previous=false&tailLines=5&pretty=1"), "p")
+                .expect("good");
+        assert_eq!(kubelet::encode_query(&pairs), "follow=true&tailLines=5");
+        let status = kubelet_parameters(&Query::parse("tailLines=-1"), "p").expect_err("negative");
         assert_eq!((status.code, status.details.expect("details").causes[0].field.as_str()), (422, "tailLines"));
         assert_eq!(
-            parameters(&Query::parse("sinceSeconds=1&sinceTime=2024-01-01T00:00:00Z"), "p").expect_err("both").code,
+            kubelet_parameters(&Query::parse("sinceSeconds=1&sinceTime=2024-01-01T00:00:00Z"), "p")
+                .expect_err("both")
+                .code,
             422
         );
-        assert_eq!(parameters(&Query::parse("limitBytes=x"), "p").expect_err("no number").code, 400);
+        assert_eq!(kubelet_parameters(&Query::parse("limitBytes=x"), "p").expect_err("no number").code, 400);
     }
 }

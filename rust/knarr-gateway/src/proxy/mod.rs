@@ -53,26 +53,31 @@ pub struct Target<'a> {
 }
 
 /// Forwards the request to the node and returns its response.
-pub(crate) async fn answer(gateway: &Gateway, target: Target<'_>, body: Upload, client: Option<OnUpgrade>) -> Reply {
+pub(crate) async fn serve_proxied(
+    gateway: &Gateway,
+    target: Target<'_>,
+    body: Upload,
+    client: Option<OnUpgrade>,
+) -> Reply {
     let warnings = match gateway.review_stream(&target).await {
         Ok(warnings) => warnings,
         Err(refused) => return reply::status(&refused),
     };
     let answered = match target.info.subresource.as_ref() {
-        "log" => {
-            logs::answer(gateway, target).await.map(|reply| websocket_body::log(&target.parts.headers, client, reply))
-        }
-        "exec" | "attach" => exec::answer(gateway, target, client).await,
-        "portforward" => tunnel::answer(gateway, target, client).await,
-        _ if target.info.resource == "nodes" => endpoint::node(gateway, target, body, client).await,
-        _ => endpoint::answer(gateway, target, body, client).await,
+        "log" => logs::serve_log(gateway, target)
+            .await
+            .map(|reply| websocket_body::upgrade_log(&target.parts.headers, client, reply)),
+        "exec" | "attach" => exec::serve_exec(gateway, target, client).await,
+        "portforward" => tunnel::serve_port_forward(gateway, target, client).await,
+        _ if target.info.resource == "nodes" => endpoint::proxy_to_node(gateway, target, body, client).await,
+        _ => endpoint::proxy_to_pod(gateway, target, body, client).await,
     };
     let mut answer = answered.unwrap_or_else(|status| reply::status(&status));
-    reply::warnings(&mut answer, &warnings);
+    reply::add_warnings(&mut answer, &warnings);
     answer
 }
 
 /// The protocol that the client requests. Errors: 400 if it requests none.
-fn upgrade_wanted<'a>(target: &Target<'a>) -> Result<&'a str, Status> {
+fn require_upgrade<'a>(target: &Target<'a>) -> Result<&'a str, Status> {
     upgrade::requested_protocol(&target.parts.headers).ok_or_else(|| Status::bad_request("Upgrade request required"))
 }

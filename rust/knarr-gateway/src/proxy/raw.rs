@@ -13,11 +13,11 @@ use knarr_machinery::Status;
 use rustls::ClientConfig;
 
 use super::Target;
-use super::kubelet::exchange;
+use super::kubelet::dial_and_send;
 use super::locate::Address;
 use crate::gateway::Gateway;
 use crate::wire::body::{BodyError, ReplyBody};
-use crate::wire::reply::{JSON, Reply, failure, reply};
+use crate::wire::reply::{JSON, Reply, failure_without_reason, reply};
 use crate::wire::upgrade::{self, splice};
 use crate::wire::upload::Upload;
 
@@ -55,7 +55,7 @@ pub async fn forward(
     client: Option<OnUpgrade>,
 ) -> Result<Reply, Status> {
     let mut request = Request::builder().method(target.parts.method.clone()).uri(&backend.path);
-    for (name, value) in end_to_end(&target.parts.headers) {
+    for (name, value) in end_to_end_headers(&target.parts.headers) {
         if !NOT_FORWARDED.contains(name) && !name.as_str().starts_with("impersonate-") {
             request = request.header(name, value);
         }
@@ -64,14 +64,14 @@ pub async fn forward(
     if let Some(protocol) = wanted {
         request = request.header(CONNECTION, "Upgrade").header(UPGRADE, protocol);
     }
-    let request = request.header(HOST, &backend.host).body(body.forward());
-    let request = request.map_err(|error| failure(400, format!("error proxying: {error}")))?;
-    let response = exchange(backend.address, backend.tls.clone(), request).await.map_err(backend.unreachable)?;
-    relay(response, wanted, client).await
+    let request = request.header(HOST, &backend.host).body(body.into_proxy_body());
+    let request = request.map_err(|error| failure_without_reason(400, format!("error proxying: {error}")))?;
+    let response = dial_and_send(backend.address, backend.tls.clone(), request).await.map_err(backend.unreachable)?;
+    relay_response(response, wanted, client).await
 }
 
 /// Converts a backend's response for the client. `wanted` is the protocol to which the client asked to upgrade.
-pub async fn relay(
+pub async fn relay_response(
     response: http::Response<hyper::body::Incoming>,
     wanted: Option<&str>,
     client: Option<OnUpgrade>,
@@ -79,8 +79,9 @@ pub async fn relay(
     let (answered, body) = (response.headers().clone(), response.status());
     let mut answer = match (body, client) {
         (http::StatusCode::SWITCHING_PROTOCOLS, Some(client)) => {
-            let backend =
-                hyper::upgrade::on(response).await.map_err(|error| failure(502, format!("error proxying: {error}")))?;
+            let backend = hyper::upgrade::on(response)
+                .await
+                .map_err(|error| failure_without_reason(502, format!("error proxying: {error}")))?;
             crate::audit::spawn_stream(splice(client, backend));
             upgrade::switching_protocols(wanted.unwrap_or_default())
         }
@@ -97,13 +98,13 @@ pub async fn relay(
 
 /// Copies the backend's headers over ours, keeping all values of repeated ones such as Set-Cookie.
 fn copy_response_headers(from: &HeaderMap, to: &mut Reply) {
-    let copied = end_to_end(from).filter(|(name, _)| **name != CONTENT_LENGTH);
+    let copied = end_to_end_headers(from).filter(|(name, _)| **name != CONTENT_LENGTH);
     to.headers_mut().extend(copied.map(|(name, value)| (name.clone(), value.clone())).collect::<HeaderMap>());
 }
 
 /// The headers that a proxy forwards: all except hop-by-hop headers and those named in `Connection`.
-pub fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
-    let named: BTreeSet<String> = upgrade::texts(headers, CONNECTION).map(str::to_ascii_lowercase).collect();
+pub fn end_to_end_headers(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+    let named: BTreeSet<String> = upgrade::header_items(headers, CONNECTION).map(str::to_ascii_lowercase).collect();
     headers.iter().filter(move |(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))
 }
 

@@ -14,8 +14,8 @@ use knarr_stream::channel::Protocol;
 use tokio::io::AsyncReadExt;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::channels::write;
-use super::{Target, forward, locate, raw, upgrade_wanted};
+use super::channels::write_and_flush;
+use super::{Target, forward, locate, raw, require_upgrade};
 use crate::gateway::Gateway;
 use crate::wire::reply::Reply;
 use crate::wire::upgrade::{self, Socket};
@@ -24,12 +24,16 @@ const SUBPROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
 /// Bytes read from the kubelet for one message.
 const READ_BYTES: usize = 64 << 10;
 
-pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgrade>) -> Result<Reply, Status> {
-    let wanted = upgrade_wanted(&target)?;
+pub async fn serve_port_forward(
+    gateway: &Gateway,
+    target: Target<'_>,
+    client: Option<OnUpgrade>,
+) -> Result<Reply, Status> {
+    let wanted = require_upgrade(&target)?;
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
     let pod = locate::pod(&gateway.machinery, namespace, name)?;
     let unassigned = || Status::bad_request(format!("pod {name} does not have a host assigned"));
-    let node = locate::pod_node(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
+    let node = locate::pod_kubelet_address(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let path = format!("/portForward/{namespace}/{name}");
     if !wanted.eq_ignore_ascii_case("websocket") {
@@ -40,8 +44,8 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
         || offers.iter().find_map(|offer| forward::PROTOCOLS.into_iter().find(|known| known.as_str() == *offer));
     let (subprotocol, channels) = match channels() {
         _ if offers.contains(&SUBPROTOCOL) => (SUBPROTOCOL, None),
-        Some(protocol) => (protocol.as_str(), Some((protocol, forward::ports(target.query)?))),
-        None if offers.is_empty() => ("", Some((Protocol::V1, forward::ports(target.query)?))),
+        Some(protocol) => (protocol.as_str(), Some((protocol, forward::parse_ports(target.query)?))),
+        None if offers.is_empty() => ("", Some((Protocol::V1, forward::parse_ports(target.query)?))),
         None => {
             return Err(Status::bad_request(format!(
                 "unable to negotiate protocol: client supports [{}], server accepts [{SUBPROTOCOL} {}]",
@@ -81,7 +85,7 @@ async fn relay(socket: Socket, backend: Upgraded) {
                 Message::Close(_) => break,
                 _ => continue,
             };
-            if write(&mut to_kubelet, &bytes).await.is_err() {
+            if write_and_flush(&mut to_kubelet, &bytes).await.is_err() {
                 // After a write error, let the other direction drain the kubelet's output and end the relay.
                 std::future::pending::<()>().await;
             }
@@ -106,5 +110,5 @@ async fn relay(socket: Socket, backend: Upgraded) {
         () = upwards => {}
         () = downwards => {}
     }
-    upgrade::finish(to_client, from_client).await;
+    upgrade::flush_and_close(to_client, from_client).await;
 }

@@ -105,7 +105,7 @@ impl ReplyBody {
     }
 
     /// Holds the guard until a stream has ended. Other bodies drop it.
-    pub(crate) fn keep(&mut self, guard: StreamGuard) {
+    pub(crate) fn attach_guard(&mut self, guard: StreamGuard) {
         match self {
             Self::Empty | Self::One(_) | Self::Many(_) => {}
             Self::Watch(watch) => {
@@ -115,7 +115,7 @@ impl ReplyBody {
             }
             Self::Budgeted(held) => {
                 if let Some(load) = held.load.lock().as_mut() {
-                    load.body.keep(guard);
+                    load.body.attach_guard(guard);
                 }
             }
             Self::Stream(_) => {
@@ -131,7 +131,7 @@ impl ReplyBody {
     /// Polls for the next chunk without joining; for a watch, one event. None at the end or after an error.
     pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match self {
-            Self::Watch(watch) => return watch.next(cx),
+            Self::Watch(watch) => return watch.poll_event(cx),
             Self::Budgeted(held) => return held.poll(cx, ReplyBody::poll_piece).map(|piece| piece.ok().flatten()),
             _ => {}
         }
@@ -166,7 +166,7 @@ impl Body for ReplyBody {
                 Some(large) if large.len() > FRAME_BYTES_MAX => Some(take_frame(large)),
                 _ => chunks.pop_front(),
             },
-            Self::Watch(watch) => return watch.poll(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Watch(watch) => return watch.poll_joined(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
             Self::Budgeted(held) => {
                 let frame = held.poll(cx, |body, cx| Pin::new(body).poll_frame(cx));
                 return frame.map(|frame| frame.unwrap_or_else(|late| Some(Err(late))));
@@ -269,7 +269,7 @@ impl WatchBody {
         Self { watcher, held: None, ended: false, figures, company, guard: StreamGuard::default() }
     }
 
-    fn next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(bytes) = self.held.take() {
             return Poll::Ready(Some(bytes));
         }
@@ -303,8 +303,8 @@ impl WatchBody {
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let mut first = match self.next(cx) {
+    fn poll_joined(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let mut first = match self.poll_event(cx) {
             Poll::Ready(Some(bytes)) => bytes,
             other => return other,
         };
@@ -315,7 +315,7 @@ impl WatchBody {
         }
         let mut joined: Option<BytesMut> = None;
         // A poll that finds nothing registers the waker. Collected frames are sent first, and then hyper polls again.
-        while let Poll::Ready(Some(next)) = self.next(cx) {
+        while let Poll::Ready(Some(next)) = self.poll_event(cx) {
             let length = joined.as_ref().map_or(first.len(), BytesMut::len);
             if length + next.len() > JOINED_BYTES_MAX {
                 self.held = Some(next);

@@ -31,7 +31,7 @@ pub fn accept(header: Option<&str>, verb: Verb, protobuf: bool) -> Result<Accept
     let mut clauses: Vec<(u16, &str)> = header.split(',').map(|clause| (quality(clause), clause.trim())).collect();
     clauses.sort_by_key(|(quality, _)| std::cmp::Reverse(*quality));
     for (_, clause) in clauses {
-        if let Some(found) = clause_accept(clause, stream, protobuf) {
+        if let Some(found) = parse_clause(clause, stream, protobuf) {
             return Ok(found);
         }
     }
@@ -56,7 +56,7 @@ fn quality(clause: &str) -> u16 {
     (value.clamp(0.0, 1.0) * 1000.0) as u16
 }
 
-fn clause_accept(clause: &str, stream: bool, protobuf: bool) -> Option<Accept> {
+fn parse_clause(clause: &str, stream: bool, protobuf: bool) -> Option<Accept> {
     let mut parts = clause.split(';').map(str::trim);
     let media = parts.next()?;
     let (mut kind, mut group, mut version) = ("", "", "");
@@ -91,7 +91,7 @@ fn clause_accept(clause: &str, stream: bool, protobuf: bool) -> Option<Accept> {
 }
 
 /// Returns the index of the offer that the Accept header prefers, or None if it accepts none.
-pub fn choose<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
+pub fn choose_offer<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
     let header = header.unwrap_or_default().trim();
     if header.is_empty() {
         return offers.clone().next().map(|_| 0);
@@ -168,9 +168,9 @@ mod tests {
     fn documents_are_chosen_with_their_parameters() {
         let offers = ["application/json", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"];
         let client = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
-        assert_eq!(choose(Some(client), offers.iter().copied()), Some(1));
-        assert_eq!(choose(Some("application/json"), offers.iter().copied()), Some(0));
-        assert_eq!(choose(None, offers.iter().copied()), Some(0));
-        assert_eq!(choose(Some("text/css"), offers.iter().copied()), None);
+        assert_eq!(choose_offer(Some(client), offers.iter().copied()), Some(1));
+        assert_eq!(choose_offer(Some("application/json"), offers.iter().copied()), Some(0));
+        assert_eq!(choose_offer(None, offers.iter().copied()), Some(0));
+        assert_eq!(choose_offer(Some("text/css"), offers.iter().copied()), None);
     }
 }

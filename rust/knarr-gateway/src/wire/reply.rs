@@ -30,7 +30,7 @@ pub fn never_indexed(mut value: HeaderValue) -> HeaderValue {
 }
 
 /// The value of the header Date.
-pub fn date(now: WallTime) -> HeaderValue {
+pub fn date_header(now: WallTime) -> HeaderValue {
     let second = u64::try_from(now.0 / 1_000_000).unwrap_or(0);
     DATE.with_borrow_mut(|(known, value)| {
         if *known != second {
@@ -78,19 +78,19 @@ pub fn method_not_allowed() -> Reply {
 pub fn status(status: &Status) -> Reply {
     let mut reply = reply(status.code, JSON, ReplyBody::whole(vec![Bytes::from(status.to_json())]));
     let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
-    retry_after(&mut reply, seconds);
-    warnings(&mut reply, &status.warnings);
+    set_retry_after(&mut reply, seconds);
+    add_warnings(&mut reply, &status.warnings);
     reply
 }
 
-pub fn retry_after(reply: &mut Reply, seconds: u32) {
+pub fn set_retry_after(reply: &mut Reply, seconds: u32) {
     if seconds > 0 {
         reply.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
 }
 
 /// Adds one header per warning.
-pub fn warnings(reply: &mut Reply, warnings: &[String]) {
+pub fn add_warnings(reply: &mut Reply, warnings: &[String]) {
     for warning in warning_values(warnings) {
         if let Ok(value) = HeaderValue::from_bytes(warning.as_bytes()) {
             reply.headers_mut().append(WARNING, value);
@@ -107,7 +107,7 @@ pub(crate) fn warning_values(warnings: &[String]) -> impl Iterator<Item = String
 }
 
 /// An error with only a code and a message, like Kubernetes' internal errors.
-pub(crate) fn failure(code: u16, message: String) -> Status {
+pub(crate) fn failure_without_reason(code: u16, message: String) -> Status {
     Status {
         code,
         success: false,

@@ -9,7 +9,7 @@ use knarr_value::duration;
 use crate::query::Query;
 
 /// The timeout in a query; None if there is none. A negative one becomes zero. Errors: 400 for an invalid duration.
-pub fn timeout(query: &Query<'_>) -> Result<Option<Duration>, Status> {
+pub fn parse_timeout(query: &Query<'_>) -> Result<Option<Duration>, Status> {
     let Some(text) = query.get("timeout").filter(|text| !text.is_empty()) else { return Ok(None) };
     match duration::parse(text) {
         Ok(nanoseconds) => Ok(Some(Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))),
@@ -23,10 +23,10 @@ mod tests {
 
     #[test]
     fn a_timeout_is_a_duration_in_the_query() {
-        assert_eq!(timeout(&Query::parse("a=b&timeout=")), Ok(None));
-        assert_eq!(timeout(&Query::parse("timeout=1s")), Ok(Some(Duration::from_secs(1))));
-        assert_eq!(timeout(&Query::parse("timeout=-1s")), Ok(Some(Duration::ZERO)));
-        let refused = timeout(&Query::parse("timeout=x")).expect_err("no duration");
+        assert_eq!(parse_timeout(&Query::parse("a=b&timeout=")), Ok(None));
+        assert_eq!(parse_timeout(&Query::parse("timeout=1s")), Ok(Some(Duration::from_secs(1))));
+        assert_eq!(parse_timeout(&Query::parse("timeout=-1s")), Ok(Some(Duration::ZERO)));
+        let refused = parse_timeout(&Query::parse("timeout=x")).expect_err("no duration");
         let words = "invalid timeout specified in the request URL - time: invalid duration \"x\"";
         assert_eq!((refused.code, refused.message.as_str()), (400, words));
     }

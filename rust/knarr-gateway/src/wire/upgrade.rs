@@ -41,7 +41,7 @@ const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// The items of a header that is a list.
-pub fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
+pub fn header_items(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
         .iter()
@@ -52,20 +52,20 @@ pub fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item 
 
 /// The protocol of a requested upgrade (`websocket`, `SPDY/3.1`), if there is one.
 pub fn requested_protocol(headers: &HeaderMap) -> Option<&str> {
-    texts(headers, CONNECTION)
+    header_items(headers, CONNECTION)
         .any(|token| token.eq_ignore_ascii_case("upgrade"))
-        .then(|| texts(headers, UPGRADE).next())?
+        .then(|| header_items(headers, UPGRADE).next())?
 }
 
 /// Finds a bearer token among the subprotocols, the only place where browsers can send it.
-pub fn bearer(headers: &HeaderMap) -> Option<String> {
-    let encoded = texts(headers, SEC_WEBSOCKET_PROTOCOL).find_map(|offer| offer.strip_prefix(BEARER))?;
+pub fn subprotocol_token(headers: &HeaderMap) -> Option<String> {
+    let encoded = header_items(headers, SEC_WEBSOCKET_PROTOCOL).find_map(|offer| offer.strip_prefix(BEARER))?;
     String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
 }
 
 /// Removes tokens from the subprotocols, so that nothing after authentication sees them.
 pub fn remove_bearer(headers: &mut HeaderMap) {
-    if bearer(headers).is_none() {
+    if subprotocol_token(headers).is_none() {
         return;
     }
     let rest: Vec<&str> = subprotocols(headers).into_iter().filter(|offer| !offer.starts_with(BEARER)).collect();
@@ -78,7 +78,7 @@ pub fn remove_bearer(headers: &mut HeaderMap) {
 
 /// The offered WebSocket subprotocols, in order.
 pub fn subprotocols(headers: &HeaderMap) -> Vec<&str> {
-    texts(headers, SEC_WEBSOCKET_PROTOCOL).filter(|offer| !offer.is_empty()).collect()
+    header_items(headers, SEC_WEBSOCKET_PROTOCOL).filter(|offer| !offer.is_empty()).collect()
 }
 
 /// The 101 response that completes a WebSocket handshake; `subprotocol` may be empty. Errors: 400 if the request has no
@@ -136,7 +136,7 @@ pub fn close_message() -> Message {
 
 /// Sends what is still buffered, and ends the connection. If the client has sent a Close frame, that includes the
 /// response to it (RFC 6455, 5.5.1).
-pub async fn finish(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
+pub async fn flush_and_close(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
     let Ok(mut socket) = to_client.reunite(from_client) else { return };
     // The client may have disconnected already.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
@@ -213,10 +213,10 @@ mod tests {
     #[test]
     fn a_token_among_the_subprotocols_is_read_and_then_gone() {
         let mut headers = HeaderMap::new();
-        assert_eq!(bearer(&headers), None);
+        assert_eq!(subprotocol_token(&headers), None);
         let offers = "base64url.bearer.authorization.k8s.io.YS5iLmM, base64.binary.k8s.io";
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(offers));
-        assert_eq!(bearer(&headers).as_deref(), Some("a.b.c"));
+        assert_eq!(subprotocol_token(&headers).as_deref(), Some("a.b.c"));
         remove_bearer(&mut headers);
         assert_eq!(subprotocols(&headers), ["base64.binary.k8s.io"]);
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("base64url.bearer.authorization.k8s.io.YQ"));

@@ -24,12 +24,12 @@ pub struct Upload {
 }
 
 impl Upload {
-    pub fn network(body: Incoming, version: Version) -> Self {
+    pub fn from_incoming(body: Incoming, version: Version) -> Self {
         let arriving = (!body.is_end_stream()).then_some(body);
         Self { arriving, in_memory: Bytes::new(), blocks_connection: version < Version::HTTP_2 }
     }
 
-    pub fn memory(bytes: Bytes) -> Self {
+    pub fn from_bytes(bytes: Bytes) -> Self {
         Self { arriving: None, in_memory: bytes, blocks_connection: false }
     }
 
@@ -67,7 +67,7 @@ impl Upload {
     }
 
     /// The body for a request to a proxy's backend.
-    pub fn forward(mut self) -> BoxBody<Bytes, hyper::Error> {
+    pub fn into_proxy_body(mut self) -> BoxBody<Bytes, hyper::Error> {
         match self.arriving.take() {
             Some(body) => body.boxed(),
             None => Full::new(std::mem::take(&mut self.in_memory)).map_err(|never| match never {}).boxed(),

@@ -36,7 +36,7 @@ enum Framing {
 }
 
 impl Framing {
-    fn message(self, piece: Bytes) -> Message {
+    fn to_message(self, piece: Bytes) -> Message {
         match self {
             Self::Binary => Message::Binary(piece),
             Self::Base64 => Message::Text(STANDARD.encode(&piece).into()),
@@ -51,7 +51,7 @@ impl Framing {
 }
 
 /// The response to a log request, over a WebSocket if requested and if there is a log.
-pub fn log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
+pub fn upgrade_log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let offers = upgrade::subprotocols(headers);
     let chosen = offers.iter().find_map(|offer| [BINARY, BASE64].into_iter().find(|known| known == offer));
     match (wants_websocket(headers, &reply), client, chosen) {
@@ -66,7 +66,7 @@ pub fn log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Repl
 }
 
 /// The response to a watch, over a WebSocket if requested and if the watch has started.
-pub fn watch(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
+pub fn upgrade_watch(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let (true, Some(client)) = (wants_websocket(headers, &reply), client) else { return reply };
     let kind = reply.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let shape = if kind.contains("protobuf") { Framing::PrefixedEvent } else { Framing::Event };
@@ -100,12 +100,12 @@ async fn send_body(socket: Socket, mut body: ReplyBody, shape: Framing) {
     let (mut to_client, mut from_client) = socket.split();
     let downwards = async {
         if matches!(shape, Framing::Binary | Framing::Base64)
-            && to_client.send(shape.message(Bytes::new())).await.is_err()
+            && to_client.send(shape.to_message(Bytes::new())).await.is_err()
         {
             return;
         }
         while let Some(piece) = std::future::poll_fn(|cx| body.poll_piece(cx)).await {
-            if to_client.send(shape.message(piece)).await.is_err() {
+            if to_client.send(shape.to_message(piece)).await.is_err() {
                 return;
             }
         }
@@ -121,7 +121,7 @@ async fn send_body(socket: Socket, mut body: ReplyBody, shape: Framing) {
         () = downwards => {}
         () = leaving => {}
     }
-    upgrade::finish(to_client, from_client).await;
+    upgrade::flush_and_close(to_client, from_client).await;
 }
 
 #[cfg(test)]
@@ -131,9 +131,9 @@ mod tests {
     #[test]
     fn bytes_become_the_messages_that_were_asked_for() {
         let bytes = Bytes::from_static(b"\0\0\0\x02ok");
-        assert_eq!(Framing::Binary.message(bytes.clone()), Message::Binary(bytes.clone()));
-        assert_eq!(Framing::Base64.message(bytes.clone()), Message::Text("AAAAAm9r".into()));
-        assert_eq!(Framing::PrefixedEvent.message(bytes), Message::Binary(Bytes::from_static(b"ok")));
-        assert_eq!(Framing::Event.message(Bytes::from_static(b"{}\n")), Message::Text("{}\n".into()));
+        assert_eq!(Framing::Binary.to_message(bytes.clone()), Message::Binary(bytes.clone()));
+        assert_eq!(Framing::Base64.to_message(bytes.clone()), Message::Text("AAAAAm9r".into()));
+        assert_eq!(Framing::PrefixedEvent.to_message(bytes), Message::Binary(Bytes::from_static(b"ok")));
+        assert_eq!(Framing::Event.to_message(Bytes::from_static(b"{}\n")), Message::Text("{}\n".into()));
     }
 }

@@ -18,9 +18,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
-use self::pods::Pods;
+use self::pods::HollowKubelet;
 use crate::Template;
-use crate::sample::{Failure, Sample, call, revision_in, send};
+use crate::sample::{Failure, Sample, json_call, last_resource_version, send};
 use crate::watch::{NullListener, Watch, WatchStats, random_below};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
@@ -31,9 +31,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The duration of a Lease, in renewals (the kubelet has 40 s and 10 s).
-const RENEWALS_OF_A_LEASE: f64 = 4.0;
+const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
 const FIRST_ADDRESS: u32 = 0x0AF4_0002; // 10.244.0.2
-const STRATEGIC: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
+const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
 /// The properties of the nodes. In all texts `$N` is the node's number.
 pub struct NodeOptions {
@@ -77,7 +77,7 @@ impl Connection {
         let own = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(first * 1000 + random_below((last - first) * 1000))).await;
-            let check = call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
+            let check = json_call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
             if own.client.has_failed_over() && own.client.return_to_first(&check).await {
                 own.moved.notify_waiters();
             }
@@ -154,7 +154,7 @@ impl Nodes {
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
-        let heartbeat = tokio::spawn(fleet.clone().heartbeat()).abort_handle();
+        let heartbeat = tokio::spawn(fleet.clone().run_heartbeats()).abort_handle();
         Self { fleet, heartbeat: Mutex::new(Some(heartbeat)) }
     }
 
@@ -162,7 +162,7 @@ impl Nodes {
         &self.fleet.figures
     }
 
-    pub fn registered(&self) -> usize {
+    pub fn registered_count(&self) -> usize {
         self.fleet.nodes.read().len()
     }
 
@@ -201,26 +201,26 @@ impl Nodes {
     }
 
     /// Renews every Lease now, and one node's status, because the scheduler checks the time when a node changes.
-    pub fn renew(&self) -> impl Future<Output = ()> + use<> {
+    pub fn renew_all_leases(&self) -> impl Future<Output = ()> + use<> {
         let fleet = self.fleet.clone();
         async move {
             let nodes = fleet.nodes.read().clone();
             let mut work: JoinSet<()> = JoinSet::new();
             for node in &nodes {
-                work.spawn(fleet.clone().renew(node.clone()));
+                work.spawn(fleet.clone().renew_lease(node.clone()));
             }
             while work.join_next().await.is_some() {}
             if let Some(node) = nodes.first() {
-                fleet.report(node).await;
+                fleet.report_node_status(node).await;
             }
         }
     }
 
     /// Makes up to `count` running nodes stop their renewals, watches and reports. Returns how many stopped.
-    pub fn fail(&self, count: usize) -> usize {
+    pub fn fail_nodes(&self, count: usize) -> usize {
         let nodes = self.fleet.nodes.read();
         let chosen: Vec<_> = nodes.iter().filter(|node| node.is_running()).take(count).collect();
-        chosen.iter().for_each(|node| node.silence());
+        chosen.iter().for_each(|node| node.stop_responding());
         chosen.len()
     }
 
@@ -233,7 +233,7 @@ impl Nodes {
     }
 
     /// Moves the nodes' time forward.
-    pub fn advance(&self, by: Duration) {
+    pub fn advance_clock(&self, by: Duration) {
         self.fleet.ahead.fetch_add(i64::try_from(by.as_micros()).unwrap_or(0), Ordering::Relaxed);
     }
 
@@ -243,13 +243,13 @@ impl Nodes {
             heartbeat.abort();
         }
         for node in self.fleet.nodes.write().drain(..) {
-            node.silence();
+            node.stop_responding();
         }
     }
 }
 
 impl Node {
-    fn silence(&self) {
+    fn stop_responding(&self) {
         self.silent.store(true, Ordering::Relaxed);
         self.watches.lock().drain(..).for_each(|watch| watch.abort());
     }
@@ -266,20 +266,20 @@ impl Fleet {
         0x0A00_0000 | (FIRST_ADDRESS.wrapping_add(next) & 0x00FF_FFFF)
     }
 
-    fn wall(&self) -> WallTime {
+    fn wall_time(&self) -> WallTime {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         WallTime(i64::try_from(now.as_micros()).unwrap_or(0) + self.ahead.load(Ordering::Relaxed))
     }
 
     pub fn now(&self) -> String {
-        self.wall().rfc3339()
+        self.wall_time().rfc3339()
     }
 
     /// Returns a new connection until the limit is reached, then the existing connections round-robin.
-    fn connection(&self) -> Connection {
+    fn assign_connection(&self) -> Connection {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
-            let own = Connection::new(self.client.spread(clients.len()));
+            let own = Connection::new(self.client.with_rotated_servers(clients.len()));
             clients.push_back(own);
         } else {
             clients.rotate_left(1);
@@ -290,25 +290,27 @@ impl Fleet {
     async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), Failure> {
         let node = Arc::new(Node {
             number,
-            connection: self.connection(),
+            connection: self.assign_connection(),
             revision: AtomicU64::new(0),
             renewing: AtomicBool::new(false),
             silent: AtomicBool::new(false),
             watches: Mutex::default(),
         });
         let body = object.fill(number);
-        let made = send(node.client(), &call(Method::POST, "/api/v1/nodes".to_owned(), body, TIMEOUT)).await;
+        let made = send(node.client(), &json_call(Method::POST, "/api/v1/nodes".to_owned(), body, TIMEOUT)).await;
         ignore_conflict(made.map(drop))?;
         let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases".to_owned();
-        let made = send(node.client(), &call(Method::POST, path, self.lease(&node, 0), TIMEOUT)).await;
-        ignore_conflict(made.map(|answer| node.revision.store(revision_in(&answer.body), Ordering::Relaxed)))?;
+        let made = send(node.client(), &json_call(Method::POST, path, self.lease_json(&node, 0), TIMEOUT)).await;
+        ignore_conflict(
+            made.map(|answer| node.revision.store(last_resource_version(&answer.body), Ordering::Relaxed)),
+        )?;
         self.revision.fetch_max(node.revision.load(Ordering::Relaxed), Ordering::Relaxed);
         self.nodes.write().push(node.clone());
         if !self.plan.listed {
             self.open_watches(&node);
         }
         if self.is_stopped() {
-            node.silence();
+            node.stop_responding();
         }
         Ok(())
     }
@@ -326,7 +328,7 @@ impl Fleet {
                 moved: Some(node.connection.moved.clone()),
             };
             let task = if at == 0 {
-                tokio::spawn(watch.run(Pods::new(self.clone(), node.clone())))
+                tokio::spawn(watch.run(HollowKubelet::new(self.clone(), node.clone())))
             } else {
                 tokio::spawn(watch.run(NullListener))
             };
@@ -335,7 +337,7 @@ impl Fleet {
     }
 
     /// Visits the nodes in turn to renew their Leases and, less often, to report their status.
-    async fn heartbeat(self: Arc<Self>) {
+    async fn run_heartbeats(self: Arc<Self>) {
         let mut last = Instant::now();
         let mut cursors = [(0.0, self.plan.renewal), (0.0, REPORT_INTERVAL)];
         loop {
@@ -346,9 +348,9 @@ impl Fleet {
                 for node in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
                     let fleet = self.clone();
                     if which == 0 {
-                        tokio::spawn(fleet.renew(node));
+                        tokio::spawn(fleet.renew_lease(node));
                     } else {
-                        tokio::spawn(async move { fleet.report(&node).await });
+                        tokio::spawn(async move { fleet.report_node_status(&node).await });
                     }
                 }
             }
@@ -365,9 +367,10 @@ impl Fleet {
         found
     }
 
-    fn lease(&self, node: &Node, revision: u64) -> String {
-        let (name, labels, now) = (self.plan.name.fill(node.number), &self.plan.labels, self.wall().rfc3339_micros());
-        let seconds = (self.plan.renewal.as_secs_f64() * RENEWALS_OF_A_LEASE).ceil() as u64;
+    fn lease_json(&self, node: &Node, revision: u64) -> String {
+        let (name, labels, now) =
+            (self.plan.name.fill(node.number), &self.plan.labels, self.wall_time().rfc3339_micros());
+        let seconds = (self.plan.renewal.as_secs_f64() * RENEWALS_PER_LEASE_DURATION).ceil() as u64;
         let known = if revision == 0 { String::new() } else { format!(r#","resourceVersion":"{revision}""#) };
         format!(
             r#"{{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","metadata":{{"name":"{name}","namespace":"kube-node-lease"{known},"labels":{labels}}},"spec":{{"holderIdentity":"{name}","leaseDurationSeconds":{seconds},"renewTime":"{now}"}}}}"#
@@ -375,7 +378,7 @@ impl Fleet {
     }
 
     /// Renews a node's Lease, unless the last renewal is still in progress.
-    async fn renew(self: Arc<Self>, node: Arc<Node>) {
+    async fn renew_lease(self: Arc<Self>, node: Arc<Node>) {
         if node.renewing.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -384,15 +387,16 @@ impl Fleet {
         let began = Instant::now();
         let known = match node.revision.load(Ordering::Relaxed) {
             0 => {
-                let read = send(node.client(), &call(Method::GET, path.clone(), String::new(), TIMEOUT)).await;
-                read.map(|answer| revision_in(&answer.body))
+                let read = send(node.client(), &json_call(Method::GET, path.clone(), String::new(), TIMEOUT)).await;
+                read.map(|answer| last_resource_version(&answer.body))
             }
             revision => Ok(revision),
         };
         let outcome = match known {
             Ok(revision) => {
-                let sent = send(node.client(), &call(Method::PUT, path, self.lease(&node, revision), TIMEOUT)).await;
-                sent.map(|answer| revision_in(&answer.body))
+                let sent =
+                    send(node.client(), &json_call(Method::PUT, path, self.lease_json(&node, revision), TIMEOUT)).await;
+                sent.map(|answer| last_resource_version(&answer.body))
             }
             Err(failure) => Err(failure),
         };
@@ -402,7 +406,7 @@ impl Fleet {
                 self.revision.fetch_max(*revision, Ordering::Relaxed);
             }
             // The Lease was deleted together with its node, so stop the node.
-            Err(Failure { code: 404, .. }) => node.silence(),
+            Err(Failure { code: 404, .. }) => node.stop_responding(),
             // Reread the Lease next time: another client wrote it, or our write succeeded without a response.
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
@@ -412,13 +416,13 @@ impl Fleet {
         self.figures.samples.add(sample);
     }
 
-    async fn report(&self, node: &Node) {
+    async fn report_node_status(&self, node: &Node) {
         let path = format!("/api/v1/nodes/{}/status", self.plan.name.fill(node.number));
         let body = format!(
             r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True","lastHeartbeatTime":"{}"}}]}}}}"#,
             self.now()
         );
-        let patch = Call { content_type: STRATEGIC, ..call(Method::PATCH, path, body, TIMEOUT) };
+        let patch = Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
         // A lost report is repeated in the next round.
         let _ = send(node.client(), &patch).await;
     }

@@ -18,13 +18,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Fleet, Node};
-use crate::sample::{Failure, call, send};
+use crate::sample::{Failure, json_call, send};
 use crate::watch::Listener;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between attempts of a write that no later change of the pod would trigger again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const STRATEGIC: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
+const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
 #[derive(Deserialize)]
 struct Event<'a> {
@@ -88,11 +88,11 @@ struct Status<'a> {
 /// The finalizer of a Job's pods. Only these report a final phase when deleted, because the Job may wait for it.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 /// The exit code after SIGKILL.
-const KILLED: i32 = 137;
+const SIGKILL_EXIT_CODE: i32 = 137;
 
 /// The last lifecycle step that was started for a pod. The variants are in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum PodStage {
     Starting,
     Ending,
     Stopping,
@@ -100,15 +100,15 @@ enum Stage {
 }
 
 /// Processes the watch of one node's pods.
-pub struct Pods {
+pub struct HollowKubelet {
     fleet: Arc<Fleet>,
     node: Arc<Node>,
-    stages: Vec<(u64, Stage)>,
+    stages: Vec<(u64, PodStage)>,
     /// An incomplete line.
     rest: Vec<u8>,
 }
 
-impl Pods {
+impl HollowKubelet {
     pub fn new(fleet: Arc<Fleet>, node: Arc<Node>) -> Self {
         Self { fleet, node, stages: Vec::new(), rest: Vec::new() }
     }
@@ -134,12 +134,12 @@ impl Pods {
         let (fleet, node) = (self.fleet.clone(), self.node.clone());
         tokio::spawn(async move {
             tokio::time::sleep(wait).await;
-            write(&fleet, &node, work).await;
+            send_pod_write(&fleet, &node, work).await;
         });
     }
 }
 
-impl Listener for Pods {
+impl Listener for HollowKubelet {
     fn on_reset(&mut self) {
         self.stages = Vec::new();
     }
@@ -183,21 +183,23 @@ enum PodWrite {
 }
 
 /// The next step of a pod, and when it is due.
-fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option<(Stage, Duration, PodWrite)> {
+fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option<(PodStage, Duration, PodWrite)> {
     let meta = &pod.metadata;
     let path = format!("/api/v1/namespaces/{}/pods/{}", meta.namespace, meta.name);
     let uid = meta.uid.to_string();
     let is_deleted = meta.deletion_timestamp.is_some();
     let is_tracked = meta.finalizers.iter().any(|name| name == JOB_TRACKING);
     let (stage, wait, exit) = match &*pod.status.phase {
-        "Pending" | "Running" if is_deleted && is_tracked => (Stage::Stopping, Duration::ZERO, Some(KILLED)),
-        _ if is_deleted => return Some((Stage::Deleting, Duration::ZERO, PodWrite::Delete { path, uid })),
-        "Pending" => (Stage::Starting, start, None),
+        "Pending" | "Running" if is_deleted && is_tracked => {
+            (PodStage::Stopping, Duration::ZERO, Some(SIGKILL_EXIT_CODE))
+        }
+        _ if is_deleted => return Some((PodStage::Deleting, Duration::ZERO, PodWrite::Delete { path, uid })),
+        "Pending" => (PodStage::Starting, start, None),
         "Running" => {
             let given = meta.annotations.as_ref()?;
             let code = given.exit_code.as_ref()?.parse().ok()?;
             let after = given.exit_after.as_ref().and_then(|text| text.parse().ok()).unwrap_or(0.0);
-            (Stage::Ending, Duration::try_from_secs_f64(after).unwrap_or_default(), Some(code))
+            (PodStage::Ending, Duration::try_from_secs_f64(after).unwrap_or_default(), Some(code))
         }
         _ => return None,
     };
@@ -208,9 +210,9 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
 
 /// Sends a write, and retries while the server is unavailable. Any other error means that the pod is gone or was
 /// replaced.
-async fn write(fleet: &Fleet, node: &Node, work: PodWrite) {
+async fn send_pod_write(fleet: &Fleet, node: &Node, work: PodWrite) {
     while node.is_running() && !fleet.is_stopped() {
-        let call = request(&work, &fleet.now(), node.number);
+        let call = build_request(&work, &fleet.now(), node.number);
         let sent = {
             // The semaphore is never closed.
             let _permit = fleet.permits.acquire().await;
@@ -223,22 +225,29 @@ async fn write(fleet: &Fleet, node: &Node, work: PodWrite) {
     }
 }
 
-fn request(work: &PodWrite, now: &str, node: u32) -> Call {
+fn build_request(work: &PodWrite, now: &str, node: u32) -> Call {
     match work {
         PodWrite::Delete { path, uid } => {
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
-            call(Method::DELETE, path.clone(), options.to_string(), TIMEOUT)
+            json_call(Method::DELETE, path.clone(), options.to_string(), TIMEOUT)
         }
         PodWrite::Report { path, uid, containers, address, exit } => {
-            let status = status(uid, containers, *address, *exit, now, node);
+            let status = build_pod_status(uid, containers, *address, *exit, now, node);
             let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
-            Call { content_type: STRATEGIC, ..call(Method::PATCH, path.clone(), body, TIMEOUT) }
+            Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.clone(), body, TIMEOUT) }
         }
     }
 }
 
 /// The status of a pod that is running, or has ended with an exit code.
-fn status(uid: &str, containers: &[[String; 2]], address: u32, exit: Option<i32>, now: &str, node: u32) -> Value {
+fn build_pod_status(
+    uid: &str,
+    containers: &[[String; 2]],
+    address: u32,
+    exit: Option<i32>,
+    now: &str,
+    node: u32,
+) -> Value {
     let ready = exit.is_none();
     let state = match exit {
         None => json!({"running": {"startedAt": now}}),
@@ -298,37 +307,37 @@ mod tests {
         )
     }
 
-    fn decided(text: &str) -> Option<(Stage, Duration, Value)> {
+    fn decided(text: &str) -> Option<(PodStage, Duration, Value)> {
         let event: Event<'_> = serde_json::from_str(text).expect("an event");
         let (stage, wait, work) = next_step(&event.object, Duration::from_secs(3), || 1)?;
-        let body = request(&work, "now", 1).body;
+        let body = build_request(&work, "now", 1).body;
         Some((stage, wait, serde_json::from_slice(&body).expect("JSON")))
     }
 
     #[test]
     fn a_pod_starts_ends_as_its_annotations_say_and_goes() {
         let (stage, wait, body) = decided(&pod("Pending", "")).expect("work");
-        assert_eq!((stage, wait.as_secs()), (Stage::Starting, 3));
+        assert_eq!((stage, wait.as_secs()), (PodStage::Starting, 3));
         assert_eq!(body["status"]["phase"], "Running");
         assert_eq!(body["status"]["containerStatuses"][0]["ready"], true);
 
         assert!(decided(&pod("Running", "")).is_none());
         let annotations = r#","annotations":{"knarr.dev/exit-code":"3","knarr.dev/exit-after":"1.5","other":"x"}"#;
         let (stage, wait, body) = decided(&pod("Running", annotations)).expect("work");
-        assert_eq!((stage, wait.as_millis()), (Stage::Ending, 1500));
+        assert_eq!((stage, wait.as_millis()), (PodStage::Ending, 1500));
         assert_eq!(body["status"]["phase"], "Failed");
         assert_eq!(body["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 3);
         assert!(decided(&pod("Failed", annotations)).is_none());
 
         let (stage, _, body) = decided(&pod("Failed", r#","deletionTimestamp":"2026-01-01T00:00:00Z""#)).expect("work");
-        assert_eq!((stage, &body["gracePeriodSeconds"]), (Stage::Deleting, &Value::from(0)));
+        assert_eq!((stage, &body["gracePeriodSeconds"]), (PodStage::Deleting, &Value::from(0)));
     }
 
     #[test]
     fn a_deleted_pod_of_a_job_fails_before_it_goes() {
         let deleted = format!(r#","deletionTimestamp":"2026-01-01T00:00:00Z","finalizers":["{JOB_TRACKING}"]"#);
         let (stage, _, body) = decided(&pod("Running", &deleted)).expect("work");
-        assert_eq!((stage, &body["status"]["phase"]), (Stage::Stopping, &Value::from("Failed")));
-        assert_eq!(decided(&pod("Failed", &deleted)).expect("work").0, Stage::Deleting);
+        assert_eq!((stage, &body["status"]["phase"]), (PodStage::Stopping, &Value::from("Failed")));
+        assert_eq!(decided(&pod("Failed", &deleted)).expect("work").0, PodStage::Deleting);
     }
 }

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use self::shares::{Client, Clients, Pool};
+use self::shares::{Client, Clients, SlotPool};
 
 /// How many datagrams may wait for their tenant's turn. Those beyond a client's share are dropped, and it retries.
 const QUEUED_MAX: usize = 4096;
@@ -45,9 +45,9 @@ struct Shared {
     answered: AtomicU64,
     forwarded: AtomicU64,
     clients: RwLock<Clients>,
-    queued: Pool,
-    forwarding: Pool,
-    streams: Pool,
+    queued: SlotPool,
+    forwarding: SlotPool,
+    streams: SlotPool,
 }
 
 /// A DNS server that runs until it is dropped.
@@ -67,9 +67,9 @@ impl DnsServer {
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             clients: RwLock::default(),
-            queued: Pool::new(QUEUED_MAX),
-            forwarding: Pool::new(FORWARDED_MAX),
-            streams: Pool::new(STREAMS_MAX),
+            queued: SlotPool::new(QUEUED_MAX),
+            forwarding: SlotPool::new(FORWARDED_MAX),
+            streams: SlotPool::new(STREAMS_MAX),
         };
         DnsServer { shared: Arc::new(shared), stop: watch::channel(false).0 }
     }
@@ -105,7 +105,7 @@ impl DnsServer {
     }
 
     /// The numbers of answered and of forwarded queries since the start.
-    pub fn counts(&self) -> (u64, u64) {
+    pub fn query_counts(&self) -> (u64, u64) {
         (self.shared.answered.load(Ordering::Relaxed), self.shared.forwarded.load(Ordering::Relaxed))
     }
 }
@@ -130,12 +130,12 @@ async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
         // Ignore receive errors: they only report that an earlier client has gone.
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         let client = shared.clients.read().get(from.ip());
-        let Some(slot) = shared.queued.take(&client) else { continue };
+        let Some(slot) = shared.queued.try_acquire(&client) else { continue };
         let (shared, socket, query) = (shared.clone(), socket.clone(), buffer[..length].to_vec());
         tokio::spawn(async move {
-            let answer = shared.answer(&client, &query, Transport::Udp).await;
+            let answer = shared.answer_from_index(&client, &query, Transport::Udp).await;
             drop(slot);
-            if let Some(reply) = shared.complete(&client, answer, &query, Transport::Udp).await {
+            if let Some(reply) = shared.build_response(&client, answer, &query, Transport::Udp).await {
                 // Send without waiting, so that replies are dropped instead of piling up if the shared buffer is full.
                 drop(socket2::SockRef::from(&*socket).send_to(&reply, &from.into()));
             }
@@ -150,7 +150,7 @@ async fn serve_streams(shared: Arc<Shared>, listener: TcpListener) {
             continue;
         };
         let client = shared.clients.read().get(from.ip());
-        let Some(slot) = shared.streams.take(&client) else { continue };
+        let Some(slot) = shared.streams.try_acquire(&client) else { continue };
         let shared = shared.clone();
         tokio::spawn(async move {
             serve_stream(&shared, &client, stream).await.ok();
@@ -164,15 +164,15 @@ async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -
     socket2::SockRef::from(&stream).set_send_buffer_size(MESSAGE_BYTES_MAX)?;
     loop {
         let query = timeout(STREAM_IDLE_TIMEOUT, read_message(&mut stream)).await??;
-        let answer = shared.answer(client, &query, Transport::Tcp).await;
-        let Some(reply) = shared.complete(client, answer, &query, Transport::Tcp).await else { return Ok(()) };
+        let answer = shared.answer_from_index(client, &query, Transport::Tcp).await;
+        let Some(reply) = shared.build_response(client, answer, &query, Transport::Tcp).await else { return Ok(()) };
         timeout(STREAM_IDLE_TIMEOUT, write_message(&mut stream, &reply)).await??;
     }
 }
 
 impl Shared {
     /// Answers from the index, one query per tenant at a time, so that slow queries mostly delay their own tenant.
-    async fn answer(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
+    async fn answer_from_index(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
         let _turn = client.tenant.turn.lock().await;
         let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
@@ -184,7 +184,13 @@ impl Shared {
     }
 
     /// Turns a local answer into the response, and asks the upstream servers if necessary.
-    async fn complete(&self, client: &Client, answer: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn build_response(
+        &self,
+        client: &Client,
+        answer: Answer,
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
         match answer {
             Answer::Reply(reply) => Some(reply),
             Answer::Drop => None,
@@ -201,7 +207,7 @@ impl Shared {
         transport: Transport,
     ) -> Option<Vec<u8>> {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
-        let _slot = self.forwarding.take(client)?;
+        let _slot = self.forwarding.try_acquire(client)?;
         match incomplete {
             Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
                 Some(more) => Some(join_upstream(&reply, &more, bytes_max)),

@@ -42,31 +42,31 @@ impl Clients {
 /// A pool of slots. A client gets a slot only while more are free than it and its tenant hold, added together. So a
 /// client holds at most a third, and a tenant half, of what the others leave free.
 #[derive(Clone)]
-pub(super) struct Pool(Arc<Mutex<Counts>>);
+pub(super) struct SlotPool(Arc<Mutex<SlotCounts>>);
 
-struct Counts {
+struct SlotCounts {
     free: usize,
-    held: HashMap<Holder, usize>,
+    held: HashMap<SlotHolder, usize>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Holder {
+enum SlotHolder {
     Client(IpAddr),
     Tenant(Arc<str>),
 }
 
 pub(super) struct Slot {
-    pool: Pool,
-    holders: [Holder; 2],
+    pool: SlotPool,
+    holders: [SlotHolder; 2],
 }
 
-impl Pool {
-    pub fn new(size: usize) -> Pool {
-        Pool(Arc::new(Mutex::new(Counts { free: size, held: HashMap::new() })))
+impl SlotPool {
+    pub fn new(size: usize) -> SlotPool {
+        SlotPool(Arc::new(Mutex::new(SlotCounts { free: size, held: HashMap::new() })))
     }
 
-    pub fn take(&self, client: &Client) -> Option<Slot> {
-        let holders = [Holder::Client(client.address), Holder::Tenant(client.tenant.namespace.clone())];
+    pub fn try_acquire(&self, client: &Client) -> Option<Slot> {
+        let holders = [SlotHolder::Client(client.address), SlotHolder::Tenant(client.tenant.namespace.clone())];
         let mut counts = self.0.lock();
         if holders.iter().filter_map(|holder| counts.held.get(holder)).sum::<usize>() >= counts.free {
             return None;
@@ -99,9 +99,10 @@ mod tests {
     #[test]
     fn neither_many_pods_nor_many_unknown_addresses_take_a_whole_pool() {
         let address = |number: u8| IpAddr::from([10, 0, 0, number]);
-        let (mut clients, pool) = (Clients::default(), Pool::new(120));
+        let (mut clients, pool) = (Clients::default(), SlotPool::new(120));
         clients.set((0..=100).map(|n| (address(n), if n < 100 { "noisy" } else { "quiet" }.to_owned())).collect());
-        let take_all = |number| std::iter::from_fn(|| pool.take(&clients.get(address(number)))).collect::<Vec<_>>();
+        let take_all =
+            |number| std::iter::from_fn(|| pool.try_acquire(&clients.get(address(number)))).collect::<Vec<_>>();
         let held = [0..1, 1..100, 101..200, 100..101].map(|numbers| numbers.flat_map(take_all).collect::<Vec<_>>());
         assert_eq!(held.each_ref().map(Vec::len), [40, 20, 30, 10]);
         drop(held);

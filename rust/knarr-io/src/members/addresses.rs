@@ -17,9 +17,9 @@ struct AddressOverride {
 
 /// The members whose address differs from that in the membership.
 #[derive(Default)]
-pub(crate) struct Addresses(BTreeMap<MemberId, AddressOverride>);
+pub(crate) struct AddressOverrides(BTreeMap<MemberId, AddressOverride>);
 
-impl Addresses {
+impl AddressOverrides {
     /// `given` maps members' names to the addresses that the owner configured.
     pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
         let moved = |member: &Member| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{File, MemberId};
-use knarr_raft::{Hello, Piece, Refusal};
+use knarr_raft::{Hello, Refusal, SnapshotPiece};
 use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 
 use super::frame::{self, Stream};
 use super::tls::Connection;
-use super::{Context, Input};
+use super::{Context, TransportEvent};
 
 /// The timeout for establishing a connection, including the certificates' check.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut
         } else {
             debug!(member = context.member.0, peer = to.0, address, %error, "connection to peer failed");
         }
-        (context.inbox)(Input::Unreachable(to));
+        (context.inbox)(TransportEvent::Unreachable(to));
         tokio::time::sleep(pause).await;
         // Discard the waiting messages, because they are outdated: Raft sends what is needed now.
         while messages.try_recv().is_ok() {}
@@ -116,7 +116,7 @@ async fn read_refusal(context: &Context, mut reader: impl AsyncRead + Unpin) -> 
     let Ok((frame::REFUSAL, body)) = frame::read(&mut reader).await else { return None };
     let refusal = Refusal::decode(body).ok()?;
     if refusal == Refusal::REMOVED {
-        (context.inbox)(Input::Removed);
+        (context.inbox)(TransportEvent::Removed);
     }
     Some(refusal)
 }
@@ -149,7 +149,7 @@ pub async fn send_snapshot(
         Err(_) if failed_before => {}
         Err(error) => warn!(member = context.member.0, peer = to.0, address, %error, "cannot send a snapshot"),
     }
-    (context.inbox)(Input::SnapshotSent(to, result.is_ok()));
+    (context.inbox)(TransportEvent::SnapshotSent(to, result.is_ok()));
 }
 
 async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {
@@ -168,7 +168,7 @@ async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dy
             break;
         }
         let length = data.len() as u64;
-        frame::write(&mut stream, frame::PIECE, &Piece { offset, data }.encode_to_vec()).await?;
+        frame::write(&mut stream, frame::PIECE, &SnapshotPiece { offset, data }.encode_to_vec()).await?;
         offset += length;
     }
     frame::write(&mut stream, frame::MESSAGE, message).await?;

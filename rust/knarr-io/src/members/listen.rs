@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_base::MemberId;
-use knarr_raft::{Hello, Piece, Refusal, SnapshotReceiver};
+use knarr_raft::{Hello, Refusal, SnapshotPiece, SnapshotReceiver};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::io::AsyncWriteExt;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::frame::{self, Stream};
 use super::tls::Connection;
-use super::{Context, Input};
+use super::{Context, TransportEvent};
 
 /// The timeout for a caller to identify itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) 
         *count == 0
     };
     if last {
-        (context.inbox)(Input::Disconnected(from));
+        (context.inbox)(TransportEvent::Disconnected(from));
     }
 }
 
@@ -101,7 +101,7 @@ async fn handshake(
         stream.shutdown().await?;
         return Err(std::io::ErrorKind::PermissionDenied.into());
     }
-    (context.inbox)(Input::Connected { by: from, level: hello.level, address: hello.address });
+    (context.inbox)(TransportEvent::Connected { by: from, level: hello.level, address: hello.address });
     Ok((Connection { stream, trust }, from))
 }
 
@@ -110,18 +110,18 @@ async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::
     loop {
         match frame::read(&mut stream).await? {
             (frame::MESSAGE, body) => match incoming.take() {
-                None => (context.inbox)(Input::Message(body)),
+                None => (context.inbox)(TransportEvent::Message(body)),
                 Some(whole) => {
                     let received = tokio::task::spawn_blocking(move || whole.finish()).await?;
                     let (answer, taken) = oneshot::channel();
-                    (context.inbox)(Input::Snapshot(body, received.map_err(std::io::Error::other)?, answer));
+                    (context.inbox)(TransportEvent::Snapshot(body, received.map_err(std::io::Error::other)?, answer));
                     taken.await.map_err(std::io::Error::other)?;
                     frame::write(&mut stream, frame::SNAPSHOT_ACK, &[]).await?;
                     stream.flush().await?;
                 }
             },
             (frame::PIECE, body) => {
-                let piece = Piece::decode(body).map_err(std::io::Error::other)?;
+                let piece = SnapshotPiece::decode(body).map_err(std::io::Error::other)?;
                 let (disk, before) = (context.disk.clone(), incoming.take());
                 let write = move || -> Result<_, knarr_base::DiskError> {
                     let mut incoming = before.map_or_else(|| SnapshotReceiver::new(disk), Ok)?;

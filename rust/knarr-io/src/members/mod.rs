@@ -28,7 +28,7 @@ use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use addresses::Addresses;
+pub(crate) use addresses::AddressOverrides;
 pub(crate) use tls::Credentials;
 pub use tls::{TlsError, TlsFiles};
 
@@ -70,7 +70,7 @@ pub struct Options {
 }
 
 /// Events from the connections for the Raft thread.
-pub(crate) enum Input {
+pub(crate) enum TransportEvent {
     Message(Bytes),
     /// A snapshot arrived, with the message that offers it. The channel is signalled once it has been processed.
     Snapshot(Bytes, ReceivedSnapshot, oneshot::Sender<()>),
@@ -90,7 +90,7 @@ pub(crate) enum Input {
 }
 
 /// The queue for incoming events.
-pub(crate) type Inbox = Arc<dyn Fn(Input) + Send + Sync>;
+pub(crate) type Inbox = Arc<dyn Fn(TransportEvent) + Send + Sync>;
 
 /// The state that all connections of this member share.
 pub(crate) struct Context {
@@ -115,13 +115,13 @@ struct Route {
 pub(crate) struct Transport {
     context: Arc<Context>,
     routes: BTreeMap<MemberId, Route>,
-    addresses: Addresses,
+    addresses: AddressOverrides,
     runtime: Option<Runtime>,
 }
 
 impl Transport {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
-    pub fn start(context: Context, address: SocketAddr, addresses: Addresses) -> std::io::Result<Self> {
+    pub fn start(context: Context, address: SocketAddr, addresses: AddressOverrides) -> std::io::Result<Self> {
         // Bind first: an error after the runtime exists would drop it, which is not allowed inside another runtime.
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -142,15 +142,15 @@ impl Transport {
     }
 
     /// Applies a new membership: connects to new members, and disconnects from removed members.
-    pub fn update(&mut self, membership: &Membership) {
+    pub fn update_membership(&mut self, membership: &Membership) {
         if *self.context.membership.read() == *membership && !self.routes.is_empty() {
             return;
         }
         self.context.membership.write().clone_from(membership);
-        self.reroute(membership);
+        self.update_routes(membership);
     }
 
-    fn reroute(&mut self, membership: &Membership) {
+    fn update_routes(&mut self, membership: &Membership) {
         // Announce the own address again, because a replayed membership may have had it only temporarily.
         self.addresses.announce(self.context.member, &self.context.address);
         self.addresses.prune(membership);
@@ -170,7 +170,7 @@ impl Transport {
     }
 
     /// The change that records a member's new address, if one is due.
-    pub fn address_change(&self) -> Option<Change> {
+    pub fn pending_address_change(&self) -> Option<Change> {
         self.addresses.next_change(&self.context.membership.read())
     }
 
@@ -184,7 +184,7 @@ impl Transport {
         self.routes.retain(|id, route| *id != by || route.address == address);
         self.ensure_route(by, address);
         let membership = self.context.membership.read().clone();
-        self.reroute(&membership);
+        self.update_routes(&membership);
     }
 
     /// Opens a route to a member if there is none.
@@ -203,7 +203,7 @@ impl Net for Transport {
         if let Some(route) = self.routes.get(&to)
             && route.queue.try_send(message).is_err()
         {
-            (self.context.inbox)(Input::Unreachable(to));
+            (self.context.inbox)(TransportEvent::Unreachable(to));
         }
     }
 
@@ -218,7 +218,7 @@ impl Net for Transport {
                 route.snapshot_failed.clone(),
             ));
         } else {
-            (self.context.inbox)(Input::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
+            (self.context.inbox)(TransportEvent::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
         }
     }
 }

@@ -99,7 +99,7 @@ impl TlsFiles {
 }
 
 /// Refuses certificates of the cluster that do not belong to a member, but to a node or user.
-fn require_member(chain: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> {
+fn require_member_certificate(chain: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> {
     let refused = || TlsError("the certificate does not belong to a member".to_owned());
     let leaf = chain.and_then(<[_]>::first).ok_or_else(refused)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(leaf).map_err(|_| refused())?;
@@ -192,7 +192,7 @@ impl Credentials {
             Ok(stream) => return Ok(Connection { stream, trust }),
             Err(error) => error,
         };
-        let Some(legacy) = self.legacy().filter(|_| is_untrusted(&error)) else { return Err(error) };
+        let Some(legacy) = self.legacy().filter(|_| is_certificate_error(&error)) else { return Err(error) };
         let stream = connect_with(legacy.client_config()?, address, open().await?).await?;
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
@@ -210,7 +210,7 @@ impl Credentials {
             None => (current, Trust::from_files(current)),
         };
         let stream = handshake.into_stream(Arc::new(files.server_config()?)).await?;
-        require_member(stream.get_ref().1.peer_certificates())?;
+        require_member_certificate(stream.get_ref().1.peer_certificates())?;
         Ok(Connection { stream: Box::new(stream), trust })
     }
 }
@@ -219,11 +219,11 @@ async fn connect_with(config: ClientConfig, address: &str, stream: TcpStream) ->
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| TlsError(error.to_string()))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-    require_member(stream.get_ref().1.peer_certificates())?;
+    require_member_certificate(stream.get_ref().1.peer_certificates())?;
     Ok(Box::new(stream))
 }
 
 /// Whether a handshake failed because of the peer's certificate.
-fn is_untrusted(error: &std::io::Error) -> bool {
+fn is_certificate_error(error: &std::io::Error) -> bool {
     matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
 }

@@ -17,13 +17,13 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, Clock, Revision, Rng, Term, User};
 use knarr_machinery::{Accept, Api, KindEntry, Machinery, Options, Preconditions, Request, Status, Verb};
 use knarr_scheduler::Assignment;
-use knarr_scheduler::changes::{SUBJECTS, Subject};
+use knarr_scheduler::changes::{WATCHED_KINDS, WatchedKind};
 use knarr_store::{Change, KeySpace, Record, Sink};
 use knarr_value::{Str, Value, json, stored};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::{Cluster, ObjectHandler, SchedulerOptions, SchedulerThread, Setup, Write, binding};
+use super::{Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, SchedulerThread, Write, build_binding};
 use crate::system::condvar::Condvar;
 
 /// The page size of the initial load, in objects.
@@ -55,17 +55,17 @@ impl SchedulerThread {
     pub fn start(wiring: ServerParts) -> Result<Self, MissingKind> {
         let ServerParts { machinery, api, bind, clock, rng, runtime, user, options } = wiring;
         let registry = machinery.registry();
-        let kind = |plural| registry.stored("", plural).cloned().ok_or(MissingKind(plural));
+        let kind = |plural| registry.find_storage_version("", plural).cloned().ok_or(MissingKind(plural));
         kind("nodes")?;
         let (pods, events) = (kind("pods")?, kind("events")?);
         let (claims, volumes) = (kind("persistentvolumeclaims").ok(), kind("persistentvolumes").ok());
-        let served = SUBJECTS.iter().filter_map(|(subject, group, plural, _)| {
-            let kind = registry.stored(group, plural)?;
+        let served = WATCHED_KINDS.iter().filter_map(|(subject, group, plural, _)| {
+            let kind = registry.find_storage_version(group, plural)?;
             Some((*subject, kind.clone()))
         });
-        let kinds: Vec<(Subject, Arc<KindEntry>)> = served.collect();
+        let kinds: Vec<(WatchedKind, Arc<KindEntry>)> = served.collect();
         let names = options.profiles.iter().map(|profile| profile.name.clone()).collect();
-        let feed = Arc::new(Feed { names, kinds, ..Feed::default() });
+        let feed = Arc::new(ChangeFeed { names, kinds, ..ChangeFeed::default() });
         let store = machinery.store().clone();
         store.subscribe(feed.clone());
         let woken = feed.clone();
@@ -77,7 +77,7 @@ impl SchedulerThread {
             }
         });
         let inside = LocalCluster { machinery, api, bind, user, feed, pods, events, claims, volumes, leader_watch };
-        Ok(Self::spawn(Arc::new(inside), Setup { clock, rng, runtime, options }))
+        Ok(Self::spawn(Arc::new(inside), SchedulerSetup { clock, rng, runtime, options }))
     }
 }
 
@@ -86,7 +86,7 @@ struct LocalCluster {
     api: Arc<dyn Api>,
     bind: Bind,
     user: Arc<User>,
-    feed: Arc<Feed>,
+    feed: Arc<ChangeFeed>,
     pods: Arc<KindEntry>,
     events: Arc<KindEntry>,
     claims: Option<Arc<KindEntry>>,
@@ -106,10 +106,10 @@ type PendingChanges = BTreeMap<Bytes, (Revision, Option<Arc<Record>>)>;
 
 /// Changes that the scheduler has not seen yet.
 #[derive(Default)]
-struct Feed {
+struct ChangeFeed {
     /// The values of `spec.schedulerName` that this scheduler handles.
     names: Vec<Str>,
-    kinds: Vec<(Subject, Arc<KindEntry>)>,
+    kinds: Vec<(WatchedKind, Arc<KindEntry>)>,
     /// The revision of the initial read. Changes up to it are skipped.
     known: AtomicU64,
     pending: Mutex<PendingChanges>,
@@ -119,15 +119,15 @@ struct Feed {
     stop: AtomicBool,
 }
 
-impl Sink for Feed {
+impl Sink for ChangeFeed {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
         if space != KeySpace::Cluster {
             return;
         }
         let concerns = |change: &Change| match self.kind_of(&change.key) {
-            Some((Subject::Pod, _)) => {
+            Some((WatchedKind::Pod, _)) => {
                 let record = change.record.as_ref().or(change.previous.as_ref());
-                record.is_none_or(|record| !self.is_foreign(record))
+                record.is_none_or(|record| !self.awaits_other_scheduler(record))
             }
             other => other.is_some(),
         };
@@ -143,14 +143,14 @@ impl Sink for Feed {
     }
 }
 
-impl Feed {
-    fn kind_of(&self, key: &[u8]) -> Option<&(Subject, Arc<KindEntry>)> {
+impl ChangeFeed {
+    fn kind_of(&self, key: &[u8]) -> Option<&(WatchedKind, Arc<KindEntry>)> {
         self.kinds.iter().find(|(_, kind)| key.starts_with(&kind.prefix))
     }
 
     /// Whether a pod belongs to another scheduler and has no node yet, so that it uses no resources. Decided from the
     /// header alone, so that such a pod causes no parsing and no wake-up.
-    fn is_foreign(&self, record: &Record) -> bool {
+    fn awaits_other_scheduler(&self, record: &Record) -> bool {
         stored::decode(&record.value).is_ok_and(|pod| {
             pod.field("spec.nodeName").is_none_or(str::is_empty)
                 && pod.field("spec.schedulerName").is_some_and(|name| !self.names.iter().any(|each| each == name))
@@ -185,7 +185,7 @@ impl Cluster for LocalCluster {
                 let read = store.range(KeySpace::Cluster, &from, &to, None, PAGE);
                 let Ok((page, _)) = read else { break };
                 for (key, record) in &page.records {
-                    if *subject != Subject::Pod || !self.feed.is_foreign(record) {
+                    if *subject != WatchedKind::Pod || !self.feed.awaits_other_scheduler(record) {
                         self.feed.deliver(key, Some(&**record), each);
                     }
                 }
@@ -223,12 +223,14 @@ impl Cluster for LocalCluster {
     }
 
     fn bind(&self, term: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>> {
-        let bound = (self.bind)(term, assignments.iter().map(binding).collect());
+        let bound = (self.bind)(term, assignments.iter().map(build_binding).collect());
         Box::pin(async move { bound.await.iter().map(Result::is_ok).collect() })
     }
 
     fn write(&self, term: Term, write: Write) -> BoxFuture<bool> {
-        let Some((request, wanted)) = self.request(term, write) else { return Box::pin(std::future::ready(false)) };
+        let Some((request, wanted)) = self.build_request(term, write) else {
+            return Box::pin(std::future::ready(false));
+        };
         let api = self.api.clone();
         Box::pin(async move { api.call(request).await.code() == wanted })
     }
@@ -236,7 +238,7 @@ impl Cluster for LocalCluster {
 
 impl LocalCluster {
     /// Builds the request for a write, with its expected status code. None if the kind is not served.
-    fn request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
+    fn build_request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
         let options = Options { field_manager: Str::from("kube-scheduler"), term: Some(term), ..Options::default() };
         let request =
             |verb, kind: &Arc<KindEntry>, namespace, name, subresource: &str, body: Option<Value>, of: &str| Request {

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use knarr_base::Instant;
 use knarr_metrics::{Family, Histogram, exponential_bounds, write_header, write_sample};
-use knarr_scheduler::{Assignment, Choice, Outcome, Unschedulable};
+use knarr_scheduler::{Assignment, Outcome, PendingAssignment, Unschedulable};
 use knarr_value::Str;
 
 const ATTEMPT_BOUNDS: [f64; 15] = exponential_bounds(0.001);
@@ -90,7 +90,7 @@ impl Recorder {
         self.metrics.algorithm.observe(seconds);
         for outcome in outcomes {
             let (namespace, name, uid) = match outcome {
-                Outcome::Assigned(assignment) | Outcome::Chosen(Choice { assignment, .. }) => {
+                Outcome::Assigned(assignment) | Outcome::Chosen(PendingAssignment { assignment, .. }) => {
                     (&assignment.namespace, &assignment.name, &assignment.uid)
                 }
                 Outcome::Unschedulable(Unschedulable { namespace, name, uid, .. }) => {

@@ -20,9 +20,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use knarr_base::{BoxFuture, Clock, Rng, Term, restart_on_panic};
-use knarr_scheduler::changes::Subject;
+use knarr_scheduler::changes::WatchedKind;
 use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
-use knarr_scheduler::{Assignment, Choice, Failure, Outcome, Release, Scheduler, Unschedulable};
+use knarr_scheduler::{Assignment, Failure, GangRelease, Outcome, PendingAssignment, Scheduler, Unschedulable};
 pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Map, Str, Value};
 use tokio::runtime::Handle;
@@ -45,7 +45,7 @@ const NAME: &str = "default-scheduler";
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Receives an object's kind, namespace, name and current state, which is None if it was deleted.
-pub type ObjectHandler<'a> = &'a mut dyn FnMut(Subject, &str, &str, Option<&Value>);
+pub type ObjectHandler<'a> = &'a mut dyn FnMut(WatchedKind, &str, &str, Option<&Value>);
 
 /// An API server, as the scheduler sees it.
 pub trait Cluster: Send + Sync {
@@ -102,7 +102,7 @@ pub enum Write {
 }
 
 /// The dependencies and options of a scheduler thread.
-pub struct Setup {
+pub struct SchedulerSetup {
     pub clock: Arc<dyn Clock>,
     /// Creates a random generator; one is needed whenever scheduling begins.
     pub rng: Box<dyn Fn() -> Box<dyn Rng> + Send>,
@@ -120,7 +120,7 @@ pub struct SchedulerThread {
 
 impl SchedulerThread {
     /// Starts scheduling the pods of a cluster.
-    pub fn spawn(cluster: Arc<dyn Cluster>, setup: Setup) -> Self {
+    pub fn spawn(cluster: Arc<dyn Cluster>, setup: SchedulerSetup) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
         let (of_thread, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
@@ -158,7 +158,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(setup: &Setup, cluster: &Arc<dyn Cluster>, stop: &Arc<AtomicBool>, metrics: &Arc<Metrics>) -> Self {
+    fn new(setup: &SchedulerSetup, cluster: &Arc<dyn Cluster>, stop: &Arc<AtomicBool>, metrics: &Arc<Metrics>) -> Self {
         Driver {
             scheduler: Scheduler::new(setup.options.clone(), (setup.rng)()),
             cluster: cluster.clone(),
@@ -175,7 +175,7 @@ impl Driver {
         let cluster = self.cluster.clone();
         cluster.load(&mut |subject, namespace, name, object| self.apply_change(subject, namespace, name, object));
         while !self.stop.load(Ordering::Acquire) {
-            self.recorder.set_pending(self.scheduler.pending());
+            self.recorder.set_pending(self.scheduler.queue_lengths());
             let limit = self.idle_time();
             cluster.take(limit, &mut |subject, namespace, name, object| {
                 self.apply_change(subject, namespace, name, object);
@@ -187,7 +187,7 @@ impl Driver {
                 self.recorder.record_search(profile, outcomes, std::mem::replace(&mut began, now), now);
             });
             if !outcomes.is_empty() {
-                self.execute(term, outcomes);
+                self.execute_outcomes(term, outcomes);
             }
         }
     }
@@ -203,16 +203,16 @@ impl Driver {
             .map_or(SLEEP_MAX, |at| Duration::from_nanos(at.0.saturating_sub(now.0)).min(SLEEP_MAX))
     }
 
-    fn apply_change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
-        self.scheduler.change(subject, namespace, name, object);
-        if subject == Subject::Pod && object.is_none() {
+    fn apply_change(&mut self, subject: WatchedKind, namespace: &str, name: &str, object: Option<&Value>) {
+        self.scheduler.apply_change(subject, namespace, name, object);
+        if subject == WatchedKind::Pod && object.is_none() {
             let pod = (Str::from(namespace), Str::from(name));
             self.last_failures.remove(&pod);
             self.recorder.remove_pod(&pod);
         }
     }
 
-    fn execute(&mut self, term: Term, outcomes: Vec<Outcome>) {
+    fn execute_outcomes(&mut self, term: Term, outcomes: Vec<Outcome>) {
         let mut assigned = Vec::new();
         for outcome in outcomes {
             match outcome {
@@ -220,7 +220,7 @@ impl Driver {
                 Outcome::Chosen(choice) => self.write_reservations(term, choice),
                 Outcome::Failed(failure) => self.report_failure(term, failure),
                 Outcome::Unschedulable(why) => self.report_unschedulable(term, why, "Unschedulable"),
-                Outcome::Released(Release { pods, message }) => self.release(term, &pods, &message),
+                Outcome::Released(GangRelease { pods, message }) => self.evict_incomplete_gang(term, &pods, &message),
             }
         }
         if assigned.is_empty() {
@@ -241,8 +241,8 @@ impl Driver {
     }
 
     /// Write the claims into the chosen volumes, and the node into the claims whose volumes are to be created.
-    fn write_reservations(&mut self, term: Term, choice: Choice) {
-        let Choice { assignment, reservations } = choice;
+    fn write_reservations(&mut self, term: Term, choice: PendingAssignment) {
+        let PendingAssignment { assignment, reservations } = choice;
         if !self.scheduler.is_binding(&assignment) {
             return;
         }
@@ -302,11 +302,11 @@ impl Driver {
         if let Some(node) = nominated {
             status.set_path(&["nominatedNodeName"], if node.is_empty() { Value::Null } else { Value::from(node) });
         }
-        self.write(term, status_patch(&namespace, &name, &uid, status));
+        self.write_in_background(term, status_patch(&namespace, &name, &uid, status));
     }
 
     /// Evict the pods of a gang that did not become complete.
-    fn release(&mut self, term: Term, pods: &[Assignment], message: &str) {
+    fn evict_incomplete_gang(&mut self, term: Term, pods: &[Assignment], message: &str) {
         let event = |_: &Assignment| ("Warning", "PodGroupIncomplete", "Releasing", message.to_owned());
         if !self.evict(term, pods, message, event) {
             self.scheduler.retry_unschedulable();
@@ -393,11 +393,11 @@ impl Driver {
             ("reportingInstance", text(NAME)),
             ("source", map([("component", text(NAME))])),
         ]);
-        self.write(term, Write::Event { namespace: namespace.clone(), event });
+        self.write_in_background(term, Write::Event { namespace: namespace.clone(), event });
     }
 
     /// Starts a write in the background. Drops it if [`WRITES_MAX`] writes are in flight.
-    fn write(&self, term: Term, write: Write) {
+    fn write_in_background(&self, term: Term, write: Write) {
         if self.writing.fetch_add(1, Ordering::AcqRel) >= WRITES_MAX {
             self.writing.fetch_sub(1, Ordering::AcqRel);
             return;
@@ -416,7 +416,7 @@ fn status_patch(namespace: &Str, name: &Str, uid: &str, status: Value) -> Write 
 }
 
 /// Builds the core/v1 Binding for an assignment.
-pub fn binding(assignment: &Assignment) -> Value {
+pub fn build_binding(assignment: &Assignment) -> Value {
     let Assignment { namespace, name, uid, node } = assignment.clone();
     let metadata = map([("name", name.into()), ("namespace", namespace.into()), ("uid", uid.into())]);
     map([("metadata", metadata), ("target", map([("kind", "Node".into()), ("name", node.into())]))])

@@ -27,7 +27,7 @@ impl LocalStore {
     pub fn save(&self, to: &Path) -> std::io::Result<()> {
         let wanted = self.shared.machine.applied();
         let newest = loop {
-            let newest = knarr_raft::snapshot::newest(&*self.shared.disk).map_err(std::io::Error::other)?;
+            let newest = knarr_raft::snapshot::find_newest(&*self.shared.disk).map_err(std::io::Error::other)?;
             if let Some(newest) = newest.filter(|newest| newest.1 >= wanted) {
                 break newest.0;
             }
@@ -82,7 +82,7 @@ impl LocalStore {
             _ => disk_failed(error),
         })?;
         let (founder, rng) = (new_identity(name, address), Box::new(SystemRng::new()));
-        knarr_replica::recover(Arc::new(disk), knarr_raft::Options::alone(), &founder, rng).map_err(failed)?;
+        knarr_replica::recover(Arc::new(disk), knarr_raft::Options::single_member(), &founder, rng).map_err(failed)?;
         Ok(founder.founders.cluster)
     }
 }
@@ -113,7 +113,7 @@ fn write_state(machine: &Machine, scratch: &Path) -> std::io::Result<String> {
     let written = write_snapshot(&disk, machine, &Snapshot { index, term: Term(1), membership }, &pin);
     machine.unpin(pin);
     written.map_err(std::io::Error::other)?;
-    let newest = knarr_raft::snapshot::newest(&disk).map_err(std::io::Error::other)?;
+    let newest = knarr_raft::snapshot::find_newest(&disk).map_err(std::io::Error::other)?;
     newest.map(|(name, _)| name).ok_or_else(|| std::io::Error::other("the snapshot is missing"))
 }
 

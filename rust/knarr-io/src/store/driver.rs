@@ -14,11 +14,11 @@ use knarr_base::net::NullNet;
 use knarr_base::{Clock, Disk, LogIndex, Net};
 use knarr_raft::{Change, Membership, Snapshot};
 use knarr_replica::{MemberStatus, Replica};
-use knarr_store::{Bounds, CommandOutcome, KeySpace, Lessor, Machine, Pin, Standing, StoreError};
+use knarr_store::{CommandOutcome, KeySpace, Lessor, Machine, SnapshotPin, Standing, StoreError, StoreLimits};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::members::{Input, Transport};
+use crate::members::{Transport, TransportEvent};
 use crate::system::condvar::Condvar;
 
 pub(crate) type Reply = oneshot::Sender<Result<CommandOutcome, StoreError>>;
@@ -48,7 +48,7 @@ pub(crate) struct Queue {
     /// How many of the proposals are deferrable.
     pub deferrable: usize,
     pub reads: Vec<Reply>,
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<TransportEvent>,
     pub changes: Vec<Change>,
     /// Accepted commands without an outcome yet, and their bytes.
     pub waiting: usize,
@@ -63,7 +63,7 @@ pub(crate) struct Queue {
     /// A request for a new log segment. The channel receives the segment's number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
     /// A durable snapshot with its file size, so that the Raft thread can release the log. None: the disk is full.
-    pub finished: Option<(Snapshot, Pin, Option<u64>)>,
+    pub finished: Option<(Snapshot, SnapshotPin, Option<u64>)>,
 }
 
 impl Queue {
@@ -79,7 +79,7 @@ impl Queue {
     }
 
     /// Whether the queue contains only deferrable commands.
-    fn can_wait(&self) -> bool {
+    fn has_only_deferrable_work(&self) -> bool {
         self.proposals_can_wait()
             && self.reads.is_empty()
             && self.inputs.is_empty()
@@ -114,7 +114,7 @@ pub(crate) struct Shared {
     pub clock: Arc<dyn Clock>,
     pub lessor: Mutex<Lessor>,
     pub counters: Counters,
-    pub bounds: Mutex<Bounds>,
+    pub bounds: Mutex<StoreLimits>,
     /// A [`MaintenanceTask::ShrinkHistory`] is waiting or running.
     pub history_full: AtomicBool,
     pub stop: AtomicBool,
@@ -145,14 +145,14 @@ pub(crate) struct Counters {
 }
 
 /// Ends the process, because a member with an inconsistent log or state must not serve requests.
-pub(super) fn fatal(message: &str, error: &dyn std::fmt::Display) -> ! {
+pub(super) fn log_and_abort(message: &str, error: &dyn std::fmt::Display) -> ! {
     tracing::error!(%error, "{message}");
     std::process::abort();
 }
 
 /// A job that the Raft thread sends to the maintenance thread.
-pub(crate) enum Task {
-    Snapshot(Snapshot, Pin),
+pub(crate) enum MaintenanceTask {
+    Snapshot(Snapshot, SnapshotPin),
     ShrinkHistory,
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct Driver {
     pub replica: Replica<Reply>,
     /// The connections to other members; None for a standalone store.
     pub members: Option<Transport>,
-    pub tasks: std::sync::mpsc::Sender<Task>,
+    pub tasks: std::sync::mpsc::Sender<MaintenanceTask>,
     /// When the last tick was due.
     pub ticked_at: std::time::Instant,
     /// When commands were last taken from the queue.
@@ -209,13 +209,14 @@ impl Driver {
             });
             if let Some((snapshot, pin, bytes)) = taken.finished {
                 if let Err(error) = self.replica.end_snapshot(&snapshot, pin, bytes) {
-                    fatal("cannot release the log", &error);
+                    log_and_abort("cannot release the log", &error);
                 }
                 self.shared.counters.snapshots.fetch_add(u64::from(bytes.is_some()), Ordering::Relaxed);
                 self.shared.counters.snapshots_ended.fetch_add(1, Ordering::SeqCst);
             }
             if let Some(reply) = taken.roll {
-                let number = self.replica.roll_log().unwrap_or_else(|error| fatal("cannot begin a segment", &error));
+                let number =
+                    self.replica.roll_log().unwrap_or_else(|error| log_and_abort("cannot begin a segment", &error));
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
             self.start_tasks(taken.snapshot);
@@ -223,7 +224,7 @@ impl Driver {
             if taken.closed {
                 self.transfer_leadership(tick);
                 if let Err(error) = self.replica.close() {
-                    fatal("cannot close the log", &error);
+                    log_and_abort("cannot close the log", &error);
                 }
                 return;
             }
@@ -234,7 +235,7 @@ impl Driver {
     fn propose_address_change(&mut self) {
         if self.address_proposed_at.elapsed() >= ADDRESS_RETRY_INTERVAL
             && self.replica.standing().serves
-            && let Some(change) = self.members.as_ref().and_then(Transport::address_change)
+            && let Some(change) = self.members.as_ref().and_then(Transport::pending_address_change)
         {
             self.address_proposed_at = std::time::Instant::now();
             let _ = self.replica.propose_change(&change);
@@ -246,11 +247,11 @@ impl Driver {
         let bounds = *self.shared.bounds.lock();
         let is_full = |space| self.shared.machine.usage(space).history_bytes > bounds.history_bytes_max;
         if KeySpace::ALL.into_iter().any(is_full) && !self.shared.history_full.swap(true, Ordering::SeqCst) {
-            let _ = self.tasks.send(Task::ShrinkHistory);
+            let _ = self.tasks.send(MaintenanceTask::ShrinkHistory);
         }
         let is_log_full = self.replica.group().log_bytes() >= bounds.log_bytes_max;
         if let Some((snapshot, pin)) = self.replica.begin_snapshot(wants_snapshot || is_log_full) {
-            let _ = self.tasks.send(Task::Snapshot(snapshot, pin));
+            let _ = self.tasks.send(MaintenanceTask::Snapshot(snapshot, pin));
         }
     }
 
@@ -260,7 +261,7 @@ impl Driver {
         let alone = self.replica.membership().members.len() == 1;
         let due = self.drained_at + if alone { Duration::from_millis(DEFERRED_SYNC_MS) } else { GROUP_SYNC_DELAY };
         let mut queue = self.shared.queue.lock();
-        while queue.can_wait() {
+        while queue.has_only_deferrable_work() {
             let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
                 Some(until) => self.shared.wake.wait_until(&mut queue, until),
                 None => self.shared.wake.wait_for(&mut queue, Duration::MAX),
@@ -283,26 +284,26 @@ impl Driver {
     }
 
     /// Processes an event from a connection. For a snapshot, returns the channel that acknowledges it.
-    fn handle_input(&mut self, input: Input) -> Option<oneshot::Sender<()>> {
+    fn handle_input(&mut self, input: TransportEvent) -> Option<oneshot::Sender<()>> {
         match input {
             // Invalid messages are treated like lost ones.
-            Input::Message(message) => {
+            TransportEvent::Message(message) => {
                 let _ = self.replica.step(message);
             }
-            Input::Snapshot(message, received, answer) => {
+            TransportEvent::Snapshot(message, received, answer) => {
                 let _ = self.replica.receive_snapshot(message, received);
                 return Some(answer);
             }
-            Input::Connected { by, level, address } => {
+            TransportEvent::Connected { by, level, address } => {
                 self.replica.record_level(by, level);
                 if let Some(members) = &mut self.members {
                     members.record_caller(by, &address);
                 }
             }
-            Input::Disconnected(member) => self.replica.report_disconnect(member),
-            Input::Unreachable(member) => self.replica.report_unreachable(member),
-            Input::SnapshotSent(member, whole) => self.replica.report_snapshot(member, whole),
-            Input::Removed => self.shared.group.lock().removed = true,
+            TransportEvent::Disconnected(member) => self.replica.report_disconnect(member),
+            TransportEvent::Unreachable(member) => self.replica.report_unreachable(member),
+            TransportEvent::SnapshotSent(member, whole) => self.replica.report_snapshot(member, whole),
+            TransportEvent::Removed => self.shared.group.lock().removed = true,
         }
         None
     }
@@ -315,15 +316,15 @@ impl Driver {
         };
         let output = match self.replica.process_ready(net) {
             Ok(output) => output,
-            Err(error) => fatal("this member cannot continue", &error),
+            Err(error) => log_and_abort("this member cannot continue", &error),
         };
         if output.gap {
-            fatal(
+            log_and_abort(
                 "this member was away for longer than the history goes back",
                 &"it has received the other members' state, and restarts with it",
             );
         }
-        self.shared.counters.entries.store(self.replica.entries(), Ordering::Relaxed);
+        self.shared.counters.entries.store(self.replica.proposed_entry_count(), Ordering::Relaxed);
         if output.applied {
             self.shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
         }
@@ -346,7 +347,7 @@ impl Driver {
         let leads = standing.leads && !self.shared.standing.borrow().leads;
         if leads {
             // A new leader resets all lease deadlines, because only its predecessor knew the keep-alives.
-            self.shared.lessor.lock().restart(&self.shared.machine.leases(), self.shared.clock.now());
+            self.shared.lessor.lock().reset_deadlines(&self.shared.machine.leases(), self.shared.clock.now());
         }
         let changed = self.shared.standing.send_if_modified(|shown| {
             let changed = *shown != standing;
@@ -359,7 +360,7 @@ impl Driver {
         if (all || reconfigured)
             && let Some(members) = &mut self.members
         {
-            members.update(membership);
+            members.update_membership(membership);
         }
         if all || changed || reconfigured {
             let mut group = self.shared.group.lock();
@@ -375,10 +376,10 @@ impl Driver {
     /// A leader that shuts down first hands over to another member, so that the others need no election.
     fn transfer_leadership(&mut self, tick: Duration) {
         let begun = std::time::Instant::now();
-        if !self.replica.group().leads() || !self.replica.transfer_leadership() {
+        if !self.replica.group().is_leader() || !self.replica.transfer_leadership() {
             return;
         }
-        while self.replica.group().leads() && begun.elapsed() < TRANSFER_TIMEOUT {
+        while self.replica.group().is_leader() && begun.elapsed() < TRANSFER_TIMEOUT {
             self.process_ready();
             let inputs = {
                 let mut queue = self.shared.queue.lock();

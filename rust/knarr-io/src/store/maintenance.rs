@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use knarr_base::{Disk, DiskErrorKind, Instant, Revision};
 use knarr_raft::{Snapshot, SnapshotWriter, snapshot};
-use knarr_store::{Command, KeySpace, Machine, Pin, encode_command};
+use knarr_store::{Command, KeySpace, Machine, SnapshotPin, encode_command};
 use tracing::{error, warn};
 
-use crate::store::driver::{Proposal, Shared, Task, fatal};
+use crate::store::driver::{MaintenanceTask, Proposal, Shared, log_and_abort};
 
 /// The pause after a snapshot that failed because the disk was full.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ fn is_temporary(error: &knarr_base::DiskError) -> bool {
 /// The maintenance thread. It handles snapshots, spare segments, history and leases.
 pub(crate) struct Maintenance {
     pub shared: Arc<Shared>,
-    pub tasks: std::sync::mpsc::Receiver<Task>,
+    pub tasks: std::sync::mpsc::Receiver<MaintenanceTask>,
     pub spare: Box<dyn Fn() -> Result<(), knarr_base::DiskError> + Send>,
     pub history: Duration,
     pub interval: Duration,
@@ -41,27 +41,27 @@ impl Maintenance {
         let mut snapshot_failed = false;
         let mut audited = self.shared.clock.now();
         let mut checked_at = std::time::Instant::now();
-        self.make_spare();
+        self.prepare_spare_segment();
         loop {
             match self.tasks.recv_timeout(self.interval.saturating_sub(checked_at.elapsed())) {
-                Ok(Task::ShrinkHistory) => {
+                Ok(MaintenanceTask::ShrinkHistory) => {
                     self.shrink_history();
                     if checked_at.elapsed() < self.interval {
                         continue;
                     }
                 }
-                Ok(Task::Snapshot(snapshot, pin)) => {
+                Ok(MaintenanceTask::Snapshot(snapshot, pin)) => {
                     let bytes = match write_snapshot(&*self.shared.disk, &self.shared.machine, &snapshot, &pin) {
                         Ok(bytes) => Some(bytes),
                         Err(error) if is_temporary(&error) => {
                             if !snapshot_failed {
                                 warn!(%error, "cannot write a snapshot; the log grows until it can");
                             }
-                            let _ = snapshot::discard(&*self.shared.disk); // the next snapshot tries again
+                            let _ = snapshot::discard_unfinished(&*self.shared.disk); // the next snapshot tries again
                             std::thread::sleep(DISK_FULL_PAUSE);
                             None
                         }
-                        Err(error) => fatal("cannot write a snapshot", &error),
+                        Err(error) => log_and_abort("cannot write a snapshot", &error),
                     };
                     snapshot_failed = bytes.is_none();
                     self.shared.enqueue(|queue| queue.finished = Some((snapshot, pin, bytes)));
@@ -77,16 +77,16 @@ impl Maintenance {
             let now = self.shared.clock.now();
             if now.since(audited) >= self.audit {
                 audited = now;
-                self.audit();
+                self.verify_digests();
             }
         }
     }
 
     /// Compares the state with the digest that is updated with each change. A difference means damaged memory. It is
     /// reported, and counted in the metrics. The data on disk has its own checksums.
-    fn audit(&self) {
+    fn verify_digests(&self) {
         for space in KeySpace::ALL {
-            let Some(sound) = self.shared.machine.audit_concurrently(space) else { continue };
+            let Some(sound) = self.shared.machine.verify_digest_concurrently(space) else { continue };
             self.shared.counters.audits.fetch_add(1, Ordering::Relaxed);
             if !sound {
                 self.shared.counters.audit_failures.fetch_add(1, Ordering::Relaxed);
@@ -117,13 +117,13 @@ impl Maintenance {
                 self.propose(&Command::Compact { space, revision });
             }
         }
-        let expired = if leads { self.shared.lessor.lock().expired(now) } else { Vec::new() };
+        let expired = if leads { self.shared.lessor.lock().expired_leases(now) } else { Vec::new() };
         for lease in expired {
             self.propose(&Command::LeaseRevoke { lease });
             self.shared.lessor.lock().remove_lease(lease);
         }
         self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
-        self.make_spare();
+        self.prepare_spare_segment();
     }
 
     /// Packs all history, and proposes to compact its older half if that is not enough. Any member may do this, because
@@ -132,7 +132,7 @@ impl Maintenance {
         let (machine, bytes_max) = (&self.shared.machine, self.shared.bounds.lock().history_bytes_max);
         machine.maintain(|space| machine.revision(space));
         let serves = self.shared.standing.borrow().serves;
-        let due = KeySpace::ALL.map(|space| machine.early_compaction(space, bytes_max).filter(|_| serves));
+        let due = KeySpace::ALL.map(|space| machine.early_compaction_revision(space, bytes_max).filter(|_| serves));
         for (space, revision) in KeySpace::ALL.into_iter().zip(due) {
             let Some(revision) = revision else { continue };
             self.propose(&Command::Compact { space, revision });
@@ -144,9 +144,9 @@ impl Maintenance {
     }
 
     /// Creates the next segment in advance. A temporary error is ignored here, and reported when the segment is needed.
-    fn make_spare(&self) {
+    fn prepare_spare_segment(&self) {
         match (self.spare)() {
-            Err(error) if !is_temporary(&error) => fatal("cannot create the next segment", &error),
+            Err(error) if !is_temporary(&error) => log_and_abort("cannot create the next segment", &error),
             _ => {}
         }
     }
@@ -163,7 +163,7 @@ pub(crate) fn write_snapshot(
     disk: &dyn Disk,
     machine: &Machine,
     snapshot: &Snapshot,
-    pin: &Pin,
+    pin: &SnapshotPin,
 ) -> Result<u64, knarr_base::DiskError> {
     let mut writer = SnapshotWriter::new(disk, snapshot)?;
     machine.write_pages(pin, |page| writer.write_page(&page))?;

@@ -16,8 +16,8 @@ use knarr_base::{BoxFuture, Clock, Disk, DiskError, DiskErrorKind, Revision, Rng
 use knarr_raft::{Change, Checkpoint, Identity, Member, Membership};
 use knarr_replica::Replica;
 use knarr_store::{
-    Bounds, Command, CommandOutcome, KeySpace, Lease, Lessor, Machine, Standing, Store, StoreError, Txn, TxnOutcome,
-    Usage, encode_command, txn_outcome,
+    Command, CommandOutcome, KeySpace, Lease, Lessor, Machine, Standing, Store, StoreError, StoreLimits, Txn,
+    TxnOutcome, Usage, encode_command, txn_outcome,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -157,7 +157,7 @@ impl LocalStore {
         }
         let (machine, founders) = (replica.machine().clone(), replica.group().identity().founders.clone());
         let mut lessor = Lessor::default();
-        lessor.restart(&machine.leases(), clock.now());
+        lessor.reset_deadlines(&machine.leases(), clock.now());
         let shared = Arc::new(Shared {
             machine,
             queue: Mutex::new(Queue::default()),
@@ -167,7 +167,7 @@ impl LocalStore {
             clock,
             lessor: Mutex::new(lessor),
             counters: Default::default(),
-            bounds: Mutex::new(Bounds { history_bytes_max: options.history_bytes_max, ..Bounds::default() }),
+            bounds: Mutex::new(StoreLimits { history_bytes_max: options.history_bytes_max, ..StoreLimits::default() }),
             history_full: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             open: AtomicBool::new(true),
@@ -179,7 +179,7 @@ impl LocalStore {
                 ..GroupStatus::default()
             }),
         });
-        let members = options.member.as_ref().map(|member| start_members(&shared, &replica, member, options.level));
+        let members = options.member.as_ref().map(|member| start_transport(&shared, &replica, member, options.level));
         let members = members.transpose()?;
         let (tasks, requests) = std::sync::mpsc::channel();
         let maintenance = Maintenance {
@@ -259,7 +259,7 @@ impl LocalStore {
     }
 
     /// Sets the limits of this member's memory.
-    pub fn set_bounds(&self, bounds: Bounds) {
+    pub fn set_limits(&self, bounds: StoreLimits) {
         *self.shared.bounds.lock() = bounds;
     }
 
@@ -278,8 +278,8 @@ impl LocalStore {
     /// Recomputes the digest from the index. It differs if memory is damaged. This blocks writers, so use it only for
     /// rare audits.
     #[must_use]
-    pub fn audit(&self) -> u64 {
-        self.shared.machine.audit()
+    pub fn recompute_digest(&self) -> u64 {
+        self.shared.machine.recompute_digest()
     }
 
     fn transact(&self, txn: Txn, deferrable: bool) -> BoxFuture<Result<TxnOutcome, StoreError>> {
@@ -323,7 +323,7 @@ impl LocalStore {
 }
 
 fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>, knarr_replica::OpenError> {
-    let mut raft = knarr_raft::Options::alone();
+    let mut raft = knarr_raft::Options::single_member();
     raft.log.segment_bytes = options.segment_bytes;
     raft.log.fsync = options.fsync;
     raft.checkpoint = options.checkpoint;
@@ -366,7 +366,7 @@ fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -
     if known.name == member.name && known.address == address {
         return Ok(());
     }
-    if !replica.membership().is_alone(me) {
+    if !replica.membership().is_only_member(me) {
         return if known.name == member.name { Ok(()) } else { Err(OpenError::Renamed { name: known.name }) };
     }
     let now = Member { name: member.name.clone(), address, ..known };
@@ -375,7 +375,7 @@ fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -
     Ok(())
 }
 
-fn start_members(
+fn start_transport(
     shared: &Arc<Shared>,
     replica: &Replica<Reply>,
     member: &members::Options,
@@ -399,7 +399,7 @@ fn start_members(
             }
         }),
     };
-    Transport::start(context, member.address, members::Addresses::new(replica.membership(), &member.addresses))
+    Transport::start(context, member.address, members::AddressOverrides::new(replica.membership(), &member.addresses))
         .map_err(failed)
 }
 
@@ -514,7 +514,7 @@ impl Store for LocalStore {
 
     fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>> {
         let found = self.shared.machine.lease(lease).ok_or(StoreError::LeaseNotFound { lease });
-        let left = self.shared.lessor.lock().remaining(lease, self.shared.clock.now()).unwrap_or(0);
+        let left = self.shared.lessor.lock().remaining_seconds(lease, self.shared.clock.now()).unwrap_or(0);
         Box::pin(std::future::ready(found.map(|found| (found, left))))
     }
 }

@@ -37,7 +37,7 @@ impl LocalStore {
                 self.check_open()?;
                 std::thread::sleep(POLL_INTERVAL);
             }
-            let newest = knarr_raft::snapshot::newest(&*shared.disk).map_err(std::io::Error::other)?;
+            let newest = knarr_raft::snapshot::find_newest(&*shared.disk).map_err(std::io::Error::other)?;
             let oldest = knarr_raft::oldest_segment(&*shared.disk).map_err(std::io::Error::other)?;
             if newest.is_some_and(|(_, index)| index >= applied) && oldest >= Some(first_new) {
                 return Ok(());

@@ -21,7 +21,7 @@ impl SystemClock {
 }
 
 #[allow(unsafe_code)]
-fn read(clock: libc::clockid_t) -> libc::timespec {
+fn read_clock(clock: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid timespec for the call; both clocks exist on every Linux since 2.6.39.
     let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
@@ -31,13 +31,13 @@ fn read(clock: libc::clockid_t) -> libc::timespec {
 
 impl Clock for SystemClock {
     fn now(&self) -> Instant {
-        let time = read(libc::CLOCK_BOOTTIME);
+        let time = read_clock(libc::CLOCK_BOOTTIME);
         let machine = time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs();
         Instant(machine.saturating_add(OFFSET_NANOS.load(Ordering::Relaxed)))
     }
 
     fn wall(&self) -> WallTime {
-        let time = read(libc::CLOCK_REALTIME);
+        let time = read_clock(libc::CLOCK_REALTIME);
         let ahead = i64::try_from(OFFSET_NANOS.load(Ordering::Relaxed) / 1_000).unwrap_or(0);
         WallTime(time.tv_sec * 1_000_000 + time.tv_nsec / 1_000 + ahead)
     }

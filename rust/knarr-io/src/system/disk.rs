@@ -11,7 +11,7 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, File};
 use knarr_metrics::{Histogram, exponential_bounds, write_header};
 
 /// How many zero bytes are written at once.
-const ZEROS: usize = 1 << 20;
+const ZERO_FILL_BYTES: usize = 1 << 20;
 
 /// The buckets of the fsync histogram: etcd's, plus three finer buckets.
 const FSYNC_BOUNDS: [f64; 17] = exponential_bounds(0.000_125);
@@ -30,7 +30,7 @@ pub struct DirectoryDisk {
     path: PathBuf,
 }
 
-fn error(operation: &'static str, file: &str) -> impl Fn(io::Error) -> DiskError {
+fn to_disk_error(operation: &'static str, file: &str) -> impl Fn(io::Error) -> DiskError {
     let file = file.to_owned();
     move |error| {
         let kind = match error.kind() {
@@ -47,21 +47,25 @@ impl DirectoryDisk {
     /// The directory at `path`, which is created if it is missing. Other users have no access in any case.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         let name = path.display().to_string();
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(error("make", &name))?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(error("protect", &name))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(to_disk_error("make", &name))?;
+        fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(to_disk_error("protect", &name))?;
         let disk = Self { path: path.to_owned() };
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             // Sync the parent: if the directory itself does not survive a power loss, everything in it is lost.
             fs::File::open(parent)
                 .and_then(|parent| parent.sync_all())
-                .map_err(error("sync", &parent.display().to_string()))?;
+                .map_err(to_disk_error("sync", &parent.display().to_string()))?;
         }
         Ok(disk)
     }
 
-    fn file(&self, name: &str, options: &mut OpenOptions, operation: &'static str) -> Result<RealFile, DiskError> {
-        let file =
-            options.read(true).write(true).mode(0o600).open(self.path.join(name)).map_err(error(operation, name))?;
+    fn open_file(&self, name: &str, options: &mut OpenOptions, operation: &'static str) -> Result<RealFile, DiskError> {
+        let file = options
+            .read(true)
+            .write(true)
+            .mode(0o600)
+            .open(self.path.join(name))
+            .map_err(to_disk_error(operation, name))?;
         Ok(RealFile { file, name: name.to_owned() })
     }
 }
@@ -73,7 +77,7 @@ struct RealFile {
 
 impl File for RealFile {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.file.write_all_at(bytes, offset).map_err(error("write", &self.name))
+        self.file.write_all_at(bytes, offset).map_err(to_disk_error("write", &self.name))
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
@@ -83,7 +87,7 @@ impl File for RealFile {
                 Ok(0) => break,
                 Ok(count) => read += count,
                 Err(again) if again.kind() == ErrorKind::Interrupted => {}
-                Err(failed) => return Err(error("read", &self.name)(failed)),
+                Err(failed) => return Err(to_disk_error("read", &self.name)(failed)),
             }
         }
         Ok(read)
@@ -96,44 +100,44 @@ impl File for RealFile {
         if self.name.ends_with(".seg") {
             FSYNCS.observe(began.elapsed().as_secs_f64());
         }
-        synced.map_err(error("sync", &self.name))
+        synced.map_err(to_disk_error("sync", &self.name))
     }
 
     fn len(&self) -> Result<u64, DiskError> {
-        Ok(self.file.metadata().map_err(error("stat", &self.name))?.len())
+        Ok(self.file.metadata().map_err(to_disk_error("stat", &self.name))?.len())
     }
 }
 
 impl Disk for DirectoryDisk {
     fn create(&self, name: &str, size: u64) -> Result<Box<dyn File>, DiskError> {
-        let mut file = self.file(name, OpenOptions::new().create_new(true), "create")?;
-        let zeros = vec![0; ZEROS.min(usize::try_from(size).unwrap_or(ZEROS))];
+        let mut file = self.open_file(name, OpenOptions::new().create_new(true), "create")?;
+        let zeros = vec![0; ZERO_FILL_BYTES.min(usize::try_from(size).unwrap_or(ZERO_FILL_BYTES))];
         let mut at = 0;
         while at < size {
-            let part = usize::try_from(size - at).unwrap_or(ZEROS).min(ZEROS);
+            let part = usize::try_from(size - at).unwrap_or(ZERO_FILL_BYTES).min(ZERO_FILL_BYTES);
             file.write_at(at, &zeros[..part])?;
             at += part as u64;
         }
-        file.file.sync_all().map_err(error("sync", name))?;
+        file.file.sync_all().map_err(to_disk_error("sync", name))?;
         Ok(Box::new(file))
     }
 
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError> {
-        Ok(Box::new(self.file(name, &mut OpenOptions::new(), "open")?))
+        Ok(Box::new(self.open_file(name, &mut OpenOptions::new(), "open")?))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        fs::rename(self.path.join(from), self.path.join(to)).map_err(error("rename", from))
+        fs::rename(self.path.join(from), self.path.join(to)).map_err(to_disk_error("rename", from))
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        fs::remove_file(self.path.join(name)).map_err(error("remove", name))
+        fs::remove_file(self.path.join(name)).map_err(to_disk_error("remove", name))
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path).map_err(error("list", ""))? {
-            let entry = entry.map_err(error("list", ""))?;
+        for entry in fs::read_dir(&self.path).map_err(to_disk_error("list", ""))? {
+            let entry = entry.map_err(to_disk_error("list", ""))?;
             names.extend(entry.file_name().into_string());
         }
         names.sort_unstable();
@@ -141,18 +145,18 @@ impl Disk for DirectoryDisk {
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        fs::File::open(&self.path).and_then(|directory| directory.sync_all()).map_err(error("sync", ""))
+        fs::File::open(&self.path).and_then(|directory| directory.sync_all()).map_err(to_disk_error("sync", ""))
     }
 
     fn lock(&self, name: &str) -> Result<Box<dyn Send>, DiskError> {
-        let file = self.file(name, OpenOptions::new().create(true), "lock")?.file;
+        let file = self.open_file(name, OpenOptions::new().create(true), "lock")?.file;
         // The kernel releases the lock when the process ends, so a crash leaves no stale lock.
         match file.try_lock() {
             Ok(()) => Ok(Box::new(file)),
             Err(fs::TryLockError::WouldBlock) => {
                 Err(DiskError { operation: "lock", file: name.to_owned(), kind: DiskErrorKind::Locked })
             }
-            Err(fs::TryLockError::Error(failed)) => Err(error("lock", name)(failed)),
+            Err(fs::TryLockError::Error(failed)) => Err(to_disk_error("lock", name)(failed)),
         }
     }
 }

@@ -14,9 +14,9 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("autoscalerMetric", Rule::Plain(validate_metric_spec)),
         ("autoscalerTarget", Rule::Plain(validate_scale_target)),
-        ("containerResource", Rule::Plain(validate_resource)),
+        ("containerResource", Rule::Plain(validate_metric_resource_name)),
         ("groupVersion", Rule::Plain(validate_group_version)),
-        ("positiveQuantity", Rule::Plain(validate_positive)),
+        ("positiveQuantity", Rule::Plain(validate_positive_quantity)),
     ],
     defaults: &[("autoscalerBehavior", versions::default_behavior)],
     steps: &[
@@ -81,11 +81,11 @@ fn validate_group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn validate_resource(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_metric_resource_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_container_resource_name(scope.value.as_str().unwrap_or(""), &scope.path.text(), errors);
 }
 
-fn validate_positive(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_positive_quantity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(amount) = scope.value.as_str().and_then(|text| Quantity::parse(text).ok()) else { return };
     if amount.is_zero() || amount.is_negative() {
         errors.push(FieldError::invalid(scope.path.text(), amount.canonical(), "must be positive"));

@@ -30,13 +30,13 @@ enum FieldType {
 }
 
 /// A metric field: its v1 name, its v2 path, its type, and whether v1 always writes it.
-type Field = (&'static str, &'static [&'static str], FieldType, bool);
+type FieldMapping = (&'static str, &'static [&'static str], FieldType, bool);
 /// A metric source: its type, its field name, and its field mappings for the spec and for the status.
-type Source = (&'static str, &'static str, &'static [Field], &'static [Field]);
+type MetricSource = (&'static str, &'static str, &'static [FieldMapping], &'static [FieldMapping]);
 
 use FieldType::{Number, Quantity, Struct, Text};
 
-const SOURCES: [Source; 5] = [
+const SOURCES: [MetricSource; 5] = [
     (
         "Object",
         "object",
@@ -195,7 +195,7 @@ pub fn to_v2(hpa: &mut Value) {
     if status.get("currentReplicas") == Some(&Value::Int(0)) {
         status.remove("currentReplicas");
     }
-    if let Some(conditions) = parsed(CONDITIONS).filter(are_conditions) {
+    if let Some(conditions) = parsed(CONDITIONS).filter(is_condition_list) {
         status.insert("conditions", conditions);
     }
 }
@@ -207,7 +207,7 @@ pub fn to_v1(hpa: &mut Value) {
         drop(notes.insert(name, String::from_utf8_lossy(&json::to_vec(&value)).into_owned()))
     };
     let spec = field_map(hpa, "spec");
-    let metrics = list(spec.remove("metrics"));
+    let metrics = into_list(spec.remove("metrics"));
     let utilization = |metric: &Value, of: &str| {
         let of_cpu = metric.str_at(&["type"]) == "Resource" && metric.str_at(&["resource", "name"]) == "cpu";
         metric.path(&["resource", of, "averageUtilization"]).filter(|percent| of_cpu && !percent.is_null()).cloned()
@@ -227,14 +227,14 @@ pub fn to_v1(hpa: &mut Value) {
         note(BEHAVIOR, behavior_to_go(&behavior));
     }
     let status = field_map(hpa, "status");
-    let current = list(status.remove("currentMetrics"));
+    let current = into_list(status.remove("currentMetrics"));
     if let Some(percent) = current.iter().rev().find_map(|metric| utilization(metric, "current")) {
         status.insert("currentCPUUtilizationPercentage", percent);
     }
     if !current.is_empty() {
         note(CURRENT, current.iter().map(|one| metric_to_v1(one, true)).collect());
     }
-    let conditions = list(status.remove("conditions"));
+    let conditions = into_list(status.remove("conditions"));
     if !conditions.is_empty() {
         note(CONDITIONS, Value::List(conditions));
     }
@@ -282,7 +282,7 @@ fn field_map_value<'v>(value: &'v mut Value, name: &str) -> &'v mut Value {
     value.make_map().entry(name)
 }
 
-fn list(value: Option<Value>) -> Vec<Value> {
+fn into_list(value: Option<Value>) -> Vec<Value> {
     match value {
         Some(Value::List(items)) => items,
         _ => Vec::new(),
@@ -308,7 +308,7 @@ fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
         let mut out = Value::Map(Map::new());
         for (old, way, form, _) in if status { state } else { spec } {
             let Some(value) = source.get(old).filter(|value| !value.is_null()) else { continue };
-            out.set_path(way, check_type(value, *form)?);
+            out.set_path(way, canonicalize_as(value, *form)?);
         }
         if !status {
             out.set_path(&["target", "type"], target_type(name, &out));
@@ -330,7 +330,7 @@ fn target_type(source: &str, out: &Value) -> &'static str {
 }
 
 /// Returns the canonical value if it has the expected type.
-fn check_type(value: &Value, form: FieldType) -> Option<Value> {
+fn canonicalize_as(value: &Value, form: FieldType) -> Option<Value> {
     match (form, value) {
         (Text, Value::Str(_)) | (Number, Value::Int(_)) | (Struct, Value::Map(_)) => Some(value.clone()),
         (Quantity, Value::Str(text)) => knarr_value::quantity::canonicalize(text).ok().map(Value::Str),
@@ -396,14 +396,16 @@ fn behavior_from_go(found: &Value) -> Option<Value> {
         ];
         for (go, name, form) in fields {
             if let Some(value) = get(&given, go) {
-                rules.insert(name, check_type(&value, form)?);
+                rules.insert(name, canonicalize_as(&value, form)?);
             }
         }
         if let Some(policies) = get(&given, "Policies") {
             let policy = |policy: &Value| {
-                let kind = check_type(&get(policy, "Type")?, Text)?;
-                let (value, period) =
-                    (check_type(&get(policy, "Value")?, Number)?, check_type(&get(policy, "PeriodSeconds")?, Number)?);
+                let kind = canonicalize_as(&get(policy, "Type")?, Text)?;
+                let (value, period) = (
+                    canonicalize_as(&get(policy, "Value")?, Number)?,
+                    canonicalize_as(&get(policy, "PeriodSeconds")?, Number)?,
+                );
                 Some(value!({"type": (kind), "value": (value), "periodSeconds": (period)}))
             };
             rules.insert("policies", policies.as_list()?.iter().map(policy).collect::<Option<Vec<_>>>()?);
@@ -413,7 +415,7 @@ fn behavior_from_go(found: &Value) -> Option<Value> {
     (!behavior.is_empty()).then_some(Value::Map(behavior))
 }
 
-fn are_conditions(found: &Value) -> bool {
+fn is_condition_list(found: &Value) -> bool {
     let fields = ["type", "status", "lastTransitionTime", "reason", "message"];
     let texts = |condition: &Value| {
         let known = |(name, value): (&knarr_value::Str, &Value)| {

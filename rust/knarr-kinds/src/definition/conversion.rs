@@ -14,7 +14,7 @@ use crate::{text, webhook};
 const NULL: &Value = &Value::Null;
 
 /// Validates `spec.conversion`. On an update, `old` is the stored definition.
-pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = spec.get("conversion").unwrap_or(NULL);
     if given.is_null() {
         return;

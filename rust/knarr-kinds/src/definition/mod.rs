@@ -93,7 +93,7 @@ fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let path = Path::ROOT.field("spec");
     spec::validate_spec(spec, &path, errors);
-    conversion::check(spec, scope.old, &path.field("conversion"), errors);
+    conversion::validate_conversion(spec, scope.old, &path.field("conversion"), errors);
     if let Some(old) = scope.old {
         spec::validate_immutable_fields(spec, old, &path, errors);
     }
@@ -177,7 +177,7 @@ fn validate_approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldErr
 
 /// The errors of a DNS-1035 label, in one text.
 fn dns_label_error(value: &str) -> Option<String> {
-    let errors = formats::dns1035_label(value);
+    let errors = formats::validate_dns1035_label(value);
     (!errors.is_empty()).then(|| errors.join(","))
 }
 

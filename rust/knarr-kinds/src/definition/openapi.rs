@@ -24,7 +24,7 @@ struct SchemaContext<'a> {
 }
 
 /// Validates a version's `{openAPIV3Schema: ...}`. `status` says whether it has a status subresource.
-pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_version_schema(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let Some(schema) = subschema(given, "openAPIV3Schema") else { return };
     let here = path.field("openAPIV3Schema");
     if status {
@@ -33,7 +33,7 @@ pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<Fiel
     if is_true(schema, "nullable") {
         errors.push(FieldError::forbidden(here.child("nullable"), "nullable cannot be true at the root"));
     }
-    let found = structural::check(schema, &here);
+    let found = structural::structural_errors(schema, &here);
     if found.is_empty() {
         defaults::validate_root(&Node::build(schema, true), &here, errors);
     }
@@ -41,7 +41,7 @@ pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<Fiel
     errors.extend(found);
     validate_schema(schema, &here, true, SchemaContext { no_default: None, in_meta: false }, errors);
     if structural {
-        rules::compile(schema, &here, errors);
+        rules::compile_schema_rules(schema, &here, errors);
     }
 }
 
@@ -134,7 +134,7 @@ fn validate_schema(
     }
     validate_extensions(schema, path, errors);
     validate_map_keys(schema, path, errors);
-    rules::validate_texts(schema, path, errors);
+    rules::validate_rule_fields(schema, path, errors);
 }
 
 /// Rejects the JSON Schema keywords that Kubernetes does not support.

@@ -22,7 +22,7 @@ const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// Validates the string fields of a schema's CEL rules, without compiling them.
-pub fn validate_texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_rule_fields(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let here = path.field(RULES);
     for (index, rule) in list(schema, RULES).iter().enumerate() {
         let at = here.index(index);
@@ -64,7 +64,7 @@ pub fn validate_texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldErr
 
 /// Compiles all rules of a structural schema. Parts that already have `errors` are skipped, because their types are
 /// uncertain.
-pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn compile_schema_rules(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let wrong: BTreeSet<String> = errors.iter().map(|error| error.path.clone()).collect();
     let mut walk = RuleCompiler { invalid_paths: wrong, errors, total: 0, costly: Vec::new() };
     let root = SchemaContext { decl: None, count: Some(1), uncorrelated: None };
@@ -148,7 +148,7 @@ impl RuleCompiler<'_> {
     }
 
     fn compile_rules(&mut self, schema: &Value, path: &Path<'_>, decl: &Arc<Decl>, place: &SchemaContext) {
-        if !decl.is_known() {
+        if !decl.has_known_type() {
             let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to \
                           convert structural schema to CEL declarations";
             self.errors.push(FieldError::invalid(path.text(), Value::Null, detail));

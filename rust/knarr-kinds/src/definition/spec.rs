@@ -17,14 +17,14 @@ use crate::{list, text};
 const NULL: &Value = &Value::Null;
 
 /// Whether a field is the same in all versions.
-fn is_shared(versions: &[Value], field: &str) -> bool {
+fn is_same_in_all_versions(versions: &[Value], field: &str) -> bool {
     let of = |version: &Value| version.get(field).filter(|value| !is_unset(value)).cloned();
     versions.windows(2).all(|two| of(&two[0]) == of(&two[1]))
 }
 
 pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let group = text(spec, "group");
-    let invalid = formats::dns1123_subdomain(group);
+    let invalid = formats::validate_dns1123_subdomain(group);
     if group.is_empty() {
         errors.push(FieldError::required(path.child("group"), ""));
     } else if !invalid.is_empty() {
@@ -52,7 +52,8 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
     let all = list(spec, "versions");
     let at = path.field("versions");
     let [schemas, columns, subresources, fields] =
-        ["schema", "additionalPrinterColumns", "subresources", "selectableFields"].map(|field| is_shared(all, field));
+        ["schema", "additionalPrinterColumns", "subresources", "selectableFields"]
+            .map(|field| is_same_in_all_versions(all, field));
     let with_status =
         |version: &Value| version.path(&["subresources", "status"]).is_some_and(|status| !status.is_null());
     for (index, version) in all.iter().enumerate() {
@@ -68,7 +69,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
         validate_deprecation(version, &here, errors);
         if !schemas {
             let schema = version.get("schema").unwrap_or(NULL);
-            openapi::check(schema, with_status(version), &here.field("schema"), errors);
+            openapi::validate_version_schema(schema, with_status(version), &here.field("schema"), errors);
         }
         if !subresources {
             check_subresources(version, &here.field("subresources"), errors);
@@ -98,7 +99,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
     }
     if schemas {
         let schema = first.get("schema").unwrap_or(NULL);
-        openapi::check(schema, all.iter().any(with_status), &path.field("validation"), errors);
+        openapi::validate_version_schema(schema, all.iter().any(with_status), &path.field("validation"), errors);
     }
     if subresources {
         check_subresources(first, &path.field("subresources"), errors);
@@ -251,8 +252,8 @@ fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
 }
 
 /// Returns the type of the field at a path such as `.spec.color`, or Kubernetes' error message.
-fn schema_at(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node::Kind, String> {
-    use knarr_schema::custom::node::Child;
+fn type_at_path(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node::Kind, String> {
+    use knarr_schema::custom::node::ChildSchema;
     let mut rest = json_path;
     let mut node = root;
     while !rest.is_empty() {
@@ -268,7 +269,7 @@ fn schema_at(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node:
         }
         let (name, left) = after.split_at(after.find(['.', '[', ']']).unwrap_or(after.len()));
         node = match node.child(name) {
-            Child::Known(below) => below,
+            ChildSchema::Known(below) => below,
             _ => return Err("does not refer to a valid field".into()),
         };
         rest = left;
@@ -296,7 +297,7 @@ fn check_selectable(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldErro
             errors.push(FieldError::required(here, ""));
             continue;
         }
-        let kind = match schema_at(&root, given) {
+        let kind = match type_at_path(&root, given) {
             Ok(kind) => kind,
             Err(why) => {
                 errors.push(FieldError::invalid(here, given, format!("is an invalid path: {why}")));

@@ -19,7 +19,7 @@ enum Level {
 }
 
 /// The errors of a schema, sorted like those of Kubernetes.
-pub fn check(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
+pub fn structural_errors(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     validate_invariants(schema, Level::Root, path, &mut errors);
     // As in Kubernetes, check completeness only for the root's combinators.

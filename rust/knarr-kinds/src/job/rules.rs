@@ -86,7 +86,7 @@ pub fn validate_policy_unchanged(scope: &Scope<'_>, errors: &mut Errors) {
 
 /// Checks the template of a Job that has never run, on update: only fields that affect scheduling, labels and
 /// annotations may change.
-pub fn validate_scheduling(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_only_scheduling_changed(scope: &Scope<'_>, errors: &mut Errors) {
     let rest = |template: &Value| {
         let mut rest = template.clone();
         for path in [
@@ -152,7 +152,7 @@ pub fn validate_host_names(scope: &Scope<'_>, errors: &mut Errors) {
     let completions = spec.get("completions").and_then(Value::as_i64).unwrap_or(0);
     if text(spec, "completionMode") == "Indexed" && completions > 0 {
         let longest = format!("{name}-{}", completions - 1);
-        if !formats::dns1123_label(&longest).is_empty() {
+        if !formats::validate_dns1123_label(&longest).is_empty() {
             let detail = format!("will not able to create pod with invalid DNS label: {longest}");
             errors.push(FieldError::invalid("metadata.name", name, detail));
         }
@@ -165,7 +165,7 @@ pub fn validate_managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     match given.split_once('/') {
         _ if given.is_empty() => errors.push(FieldError::required(path.clone(), "")),
         Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
-            for message in formats::dns1123_subdomain(domain) {
+            for message in formats::validate_dns1123_subdomain(domain) {
                 errors.push(FieldError::invalid(path.clone(), domain, message));
             }
             if !rest.bytes().all(|b| b.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&b)) {
@@ -236,7 +236,7 @@ fn validate_condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut
     for (index, pattern) in patterns.iter().enumerate() {
         let path = path.index(index);
         let kind = text(pattern, "type");
-        for message in formats::qualified_name(kind) {
+        for message in formats::validate_qualified_name(kind) {
             errors.push(FieldError::invalid(path.child("type"), kind, message));
         }
         validate_enum(text(pattern, "status"), &STATUSES, path.child("status"), errors);
@@ -364,6 +364,6 @@ pub(super) fn parse_interval(interval: &str, completions: i64) -> Result<(i64, i
     }
 }
 
-pub(super) fn is_true(status: &Value, condition: &str) -> bool {
+pub(super) fn has_true_condition(status: &Value, condition: &str) -> bool {
     list(status, "conditions").iter().any(|c| text(c, "type") == condition && text(c, "status") == "True")
 }

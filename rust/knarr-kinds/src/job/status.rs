@@ -3,7 +3,7 @@
 //! be corrected. Source: kubernetes `pkg/registry/batch/job/strategy.go`, getStatusValidationOptions, and
 //! `pkg/apis/batch/validation/validation.go`.
 
-use super::rules::{count_indexes, error_without_value, is_true, parse_interval, to_go_struct};
+use super::rules::{count_indexes, error_without_value, has_true_condition, parse_interval, to_go_struct};
 use crate::{list, text};
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
@@ -13,35 +13,35 @@ use knarr_value::Value;
 
 const TERMINAL_CONDITIONS: [&str; 2] = ["Complete", "Failed"];
 
-struct Update<'a> {
+struct StatusUpdate<'a> {
     spec: &'a Value,
     old: &'a Value,
     new: &'a Value,
     path: Path<'a>,
 }
 
-impl Update<'_> {
-    fn number(&self, field: &str) -> i64 {
+impl StatusUpdate<'_> {
+    fn counter_value(&self, field: &str) -> i64 {
         self.new.get(field).and_then(Value::as_i64).unwrap_or(0)
     }
 
     fn has_condition(&self, condition: &str) -> bool {
-        is_true(self.new, condition)
+        has_true_condition(self.new, condition)
     }
 
     fn had_condition(&self, condition: &str) -> bool {
-        is_true(self.old, condition)
+        has_true_condition(self.old, condition)
     }
 
     fn condition_changed(&self, condition: &str) -> bool {
         self.has_condition(condition) != self.had_condition(condition)
     }
 
-    fn changed(&self, field: &str) -> bool {
+    fn field_changed(&self, field: &str) -> bool {
         !semantic_eq(self.new.get(field).unwrap_or(&NULL), self.old.get(field).unwrap_or(&NULL))
     }
 
-    fn has(&self, field: &str) -> bool {
+    fn has_field(&self, field: &str) -> bool {
         self.new.get(field).is_some_and(|value| !value.is_null())
     }
 
@@ -52,7 +52,7 @@ impl Update<'_> {
 
     /// An error that shows the field's number, or 0 if it is missing.
     fn invalid_counter(&self, field: &str, detail: &str) -> FieldError {
-        FieldError::invalid(self.path.child(field), Value::Int(self.number(field)), detail)
+        FieldError::invalid(self.path.child(field), Value::Int(self.counter_value(field)), detail)
     }
 
     fn required(&self, field: &str, detail: &str) -> FieldError {
@@ -66,14 +66,14 @@ impl Update<'_> {
 
 /// Checks a Job on an update of `status`.
 pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let update = Update {
+    let update = StatusUpdate {
         spec: scope.get("spec"),
         old: scope.old.and_then(|old| old.get("status")).unwrap_or(&NULL),
         new: scope.get("status"),
         path: scope.path.field("status"),
     };
     for field in ["active", "succeeded", "failed", "ready", "terminating"] {
-        if update.number(field) < 0 {
+        if update.counter_value(field) < 0 {
             errors.push(update.invalid(field, "must be greater than or equal to 0"));
         }
     }
@@ -85,7 +85,7 @@ pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_monotonic(&update, errors);
 }
 
-fn validate_uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_uncounted(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let (pods, path) = (update.new.get("uncountedTerminatedPods").unwrap_or(&NULL), &update.path);
     let path = path.field("uncountedTerminatedPods");
     let mut seen = std::collections::BTreeSet::new();
@@ -103,7 +103,7 @@ fn validate_uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that Complete and Failed agree with the other conditions and with the timestamps.
-fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let complete = update.has_condition("Complete");
     let turned = update.condition_changed("Complete");
     if (turned || update.condition_changed("Failed")) && complete && update.has_condition("Failed") {
@@ -112,8 +112,8 @@ fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError
     if (turned || update.condition_changed("FailureTarget")) && complete && update.has_condition("FailureTarget") {
         errors.push(update.invalid_conditions("cannot set Complete=True and FailureTarget=true conditions"));
     }
-    let timed = update.has("completionTime");
-    if turned || update.changed("completionTime") {
+    let timed = update.has_field("completionTime");
+    if turned || update.field_changed("completionTime") {
         if timed && !complete {
             let detail = "cannot set completionTime when there is no Complete=True condition";
             errors.push(update.invalid("completionTime", detail));
@@ -124,10 +124,10 @@ fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError
     }
     // Canonical times can be compared as text.
     let reversed = text(update.new, "completionTime") < text(update.new, "startTime");
-    if (update.changed("startTime") || update.changed("completionTime")) && timed && reversed {
+    if (update.field_changed("startTime") || update.field_changed("completionTime")) && timed && reversed {
         errors.push(update.invalid("completionTime", "must be equal to or after `startTime`"));
     }
-    if (update.condition_changed("Failed") || update.changed("failedIndexes"))
+    if (update.condition_changed("Failed") || update.field_changed("failedIndexes"))
         && update.has_condition("Failed")
         && !update.has_condition("FailureTarget")
     {
@@ -145,35 +145,35 @@ fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError
 }
 
 /// Checks that a finished Job has a start time and no active, terminating or uncounted pods.
-fn validate_finished(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_finished(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     if !TERMINAL_CONDITIONS.iter().any(|condition| update.has_condition(condition)) {
         return;
     }
     let ended = !TERMINAL_CONDITIONS.iter().any(|condition| update.had_condition(condition));
-    if (ended || update.changed("active")) && update.number("active") > 0 {
+    if (ended || update.field_changed("active")) && update.counter_value("active") > 0 {
         errors.push(update.invalid("active", "active>0 is invalid for finished job"));
     }
     let never = update.spec.get("suspend").and_then(Value::as_bool) == Some(true)
         && update.spec.get("completions").and_then(Value::as_i64) == Some(0);
-    if (ended || update.changed("startTime")) && !never && !update.has("startTime") {
+    if (ended || update.field_changed("startTime")) && !never && !update.has_field("startTime") {
         errors.push(update.required("startTime", "startTime is required for finished job"));
     }
     let pods = update.new.get("uncountedTerminatedPods").unwrap_or(&NULL);
     let left = ["succeeded", "failed"].iter().any(|field| !list(pods, field).is_empty());
-    if (ended || update.changed("uncountedTerminatedPods")) && left {
+    if (ended || update.field_changed("uncountedTerminatedPods")) && left {
         errors.push(update.invalid("uncountedTerminatedPods", "must be empty for finished job"));
     }
-    if (ended || update.changed("terminating")) && update.number("terminating") > 0 {
+    if (ended || update.field_changed("terminating")) && update.counter_value("terminating") > 0 {
         errors.push(update.invalid("terminating", "terminating>0 is invalid for finished job"));
     }
 }
 
-fn validate_indexes(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let completions = update.spec.get("completions").and_then(Value::as_i64);
     let indexed = text(update.spec, "completionMode") == "Indexed";
     let limited = update.spec.get("backoffLimitPerIndex").is_some_and(|limit| !limit.is_null());
     let (completed, failed) = (text(update.new, "completedIndexes"), text(update.new, "failedIndexes"));
-    if update.changed("completedIndexes") {
+    if update.field_changed("completedIndexes") {
         if let Some(Err(words)) = completions.map(|n| count_indexes(completed, n)) {
             errors.push(update.invalid("completedIndexes", format!("error parsing completedIndexes: {words}")));
         }
@@ -182,17 +182,17 @@ fn validate_indexes(update: &Update<'_>, errors: &mut Vec<FieldError>) {
             errors.push(update.invalid("completedIndexes", detail));
         }
     }
-    if update.changed("failedIndexes") {
+    if update.field_changed("failedIndexes") {
         if let (true, Some(Err(words))) = (limited, completions.map(|n| count_indexes(failed, n))) {
             errors.push(update.invalid("failedIndexes", format!("error parsing failedIndexes: {words}")));
         }
-        if !limited && update.has("failedIndexes") {
+        if !limited && update.has_field("failedIndexes") {
             let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
             errors.push(update.invalid("failedIndexes", detail));
         }
     }
     if let (Some(completions), true) =
-        (completions, update.changed("failedIndexes") || update.changed("completedIndexes"))
+        (completions, update.field_changed("failedIndexes") || update.field_changed("completedIndexes"))
         && let Some(index) = common_index(completed, failed, completions)
     {
         let detail = format!("failedIndexes and completedIndexes overlap at index: {index}");
@@ -220,8 +220,10 @@ fn common_index(completed: &str, failed: &str, completions: i64) -> Option<i64> 
     None
 }
 
-fn validate_success_criteria(update: &Update<'_>, errors: &mut Vec<FieldError>) {
-    if (update.changed("ready") || update.changed("active")) && update.number("ready") > update.number("active") {
+fn validate_success_criteria(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
+    if (update.field_changed("ready") || update.field_changed("active"))
+        && update.counter_value("ready") > update.counter_value("active")
+    {
         errors.push(update.invalid("ready", "cannot set more ready pods than active"));
     }
     let met = update.has_condition("SuccessCriteriaMet");
@@ -239,24 +241,24 @@ fn validate_success_criteria(update: &Update<'_>, errors: &mut Vec<FieldError>) 
 }
 
 /// Terminal conditions and counts must not be reverted.
-fn validate_monotonic(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     for condition in ["Failed", "Complete", "FailureTarget"] {
         if update.had_condition(condition) && !update.has_condition(condition) {
             errors.push(update.invalid_conditions(&format!("cannot disable the terminal {condition}=True condition")));
         }
     }
     let before = |field: &str| update.old.get(field).and_then(Value::as_i64).unwrap_or(0);
-    if update.number("failed") < before("failed") {
+    if update.counter_value("failed") < before("failed") {
         errors.push(update.invalid_counter("failed", "cannot decrease the failed counter"));
     }
     // An indexed Job whose parallelism equals its completions can be scaled down.
     let elastic = text(update.spec, "completionMode") == "Indexed"
         && update.spec.get("completions").unwrap_or(&NULL) == update.spec.get("parallelism").unwrap_or(&NULL);
-    if !elastic && update.number("succeeded") < before("succeeded") {
+    if !elastic && update.counter_value("succeeded") < before("succeeded") {
         errors.push(update.invalid_counter("succeeded", "cannot decrease the succeeded counter"));
     }
     let old = |field: &str| !is_unset(update.old.get(field).unwrap_or(&NULL));
-    if update.has("completionTime") && old("completionTime") && update.changed("completionTime") {
+    if update.has_field("completionTime") && old("completionTime") && update.field_changed("completionTime") {
         errors.push(update.invalid("completionTime", "field is immutable"));
     }
     let resumed = update.had_condition("Suspended")
@@ -264,7 +266,7 @@ fn validate_monotonic(update: &Update<'_>, errors: &mut Vec<FieldError>) {
             .iter()
             .any(|c| text(c, "type") == "Suspended" && text(c, "status") == "False");
     let suspended = update.spec.get("suspend").and_then(Value::as_bool) == Some(true);
-    if update.changed("startTime") && old("startTime") && !resumed && !suspended {
+    if update.field_changed("startTime") && old("startTime") && !resumed && !suspended {
         errors.push(update.required("startTime", "startTime cannot be removed for unsuspended job"));
     }
     if update.had_condition("SuccessCriteriaMet") && !update.has_condition("SuccessCriteriaMet") {

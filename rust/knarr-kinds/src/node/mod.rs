@@ -21,7 +21,7 @@ pub const NATIVES: Natives = Natives {
         ("nodeTaints", Rule::Plain(validate_taints)),
         ("nodeRanges", Rule::Plain(ranges::validate_one_per_family)),
     ],
-    steps: &[("nodeRanges", ranges::align_fields)],
+    steps: &[("nodeRanges", ranges::sync_pod_cidrs)],
     cells: &[
         ("node.status", node_status_cell),
         ("node.roles", node_roles_cell),
@@ -46,10 +46,10 @@ fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (index, taint) in taints.iter().enumerate() {
         let place = list.index(index);
         let (key, value, effect) = (text(taint, "key"), text(taint, "value"), text(taint, "effect"));
-        for message in formats::qualified_name(key) {
+        for message in formats::validate_qualified_name(key) {
             errors.push(FieldError::invalid(place.child("key"), key, message));
         }
-        let messages = formats::label_value(value);
+        let messages = formats::validate_label_value(value);
         if !messages.is_empty() {
             errors.push(FieldError::invalid(place.child("value"), value, messages.join(";")));
         }

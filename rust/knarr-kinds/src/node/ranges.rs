@@ -98,14 +98,14 @@ impl Cidr {
         u64::from(self.first) < other.end() && u64::from(other.first) < self.end()
     }
 
-    fn key(self) -> String {
+    fn allocation_key(self) -> String {
         format!("{PREFIX}{self}")
     }
 
     /// Whether a Node holds an overlapping range. Ranges from an earlier setting can be larger or smaller.
     fn is_taken(self, cluster: &dyn Cluster) -> bool {
         let address = Ipv4Addr::from(self.first);
-        let is_held = |prefix| cluster.holder(&Self::new(address, prefix).key()).is_some();
+        let is_held = |prefix| cluster.holder(&Self::new(address, prefix).allocation_key()).is_some();
         (0..=self.prefix).rev().any(is_held) || {
             let octets = address.octets().into_iter().take(usize::from(self.prefix.min(24) / 8));
             let start: String = octets.map(|octet| format!("{octet}.")).collect();
@@ -133,7 +133,7 @@ fn pod_cidrs(node: &Value) -> Vec<&str> {
 
 /// Makes `podCIDR` the first of `podCIDRs`, if a write changes either. If they disagree, `podCIDR` wins, as in
 /// Kubernetes. Otherwise the range that is reserved could differ from the one that a reader uses.
-pub fn align_fields(node: &mut Value, old: Option<&Value>) {
+pub fn sync_pod_cidrs(node: &mut Value, old: Option<&Value>) {
     let unchanged = |field: &str| node.path(&["spec", field]) == old.and_then(|old| old.path(&["spec", field]));
     if unchanged("podCIDR") && unchanged("podCIDRs") {
         return;
@@ -194,8 +194,8 @@ impl Behavior for PodCidrAllocator {
                 return Ok(claims);
             }
             let uid = node.str_at(&["metadata", "uid"]);
-            if let Some(given) = networks.iter().find_map(|all| self.next_free(cluster, *all, size, uid)) {
-                claims.take.insert(given.key());
+            if let Some(given) = networks.iter().find_map(|all| self.next_free_range(cluster, *all, size, uid)) {
+                claims.take.insert(given.allocation_key());
                 node.set_path(&["spec", "podCIDR"], given.to_string());
                 node.set_path(&["spec", "podCIDRs"], value!([(given.to_string())]));
             }
@@ -205,7 +205,7 @@ impl Behavior for PodCidrAllocator {
         for one in asked.iter().filter_map(|text| Cidr::parse(text)) {
             if !networks.iter().any(|all| one.overlaps(*all)) {
                 // Accept a range outside the pod networks, and reserve it if possible: its network may be added later.
-                claims.take.extend((one.prefix == size && !one.is_taken(cluster)).then(|| one.key()));
+                claims.take.extend((one.prefix == size && !one.is_taken(cluster)).then(|| one.allocation_key()));
                 continue;
             }
             let refused = if one.prefix != size {
@@ -217,7 +217,7 @@ impl Behavior for PodCidrAllocator {
                 let error = FieldError::invalid("spec.podCIDRs", value!([(one.to_string())]), why);
                 return Err(Refusal::Invalid(vec![error]));
             }
-            claims.take.insert(one.key());
+            claims.take.insert(one.allocation_key());
         }
         node.set_path(&["spec", "podCIDR"], first.as_str());
         if node.path(&["spec", "podCIDRs"]).is_none_or(Value::is_empty) {
@@ -227,7 +227,7 @@ impl Behavior for PodCidrAllocator {
     }
 
     fn release(&self, cluster: &dyn Cluster, node: &Value) -> Claims {
-        let keys = pod_cidrs(node).into_iter().filter_map(Cidr::parse).map(Cidr::key);
+        let keys = pod_cidrs(node).into_iter().filter_map(Cidr::parse).map(Cidr::allocation_key);
         // Release only keys that this Node holds: if it predates reservations, another Node may hold its range.
         let own = keys.filter(|key| cluster.holder(key).as_deref() == Some(metadata::name(node)));
         Claims { release: own.collect(), ..Claims::default() }
@@ -238,7 +238,7 @@ impl PodCidrAllocator {
     /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
     /// different ones. If the Node has just lost a race for a range, another master is at the same position, so this
     /// one jumps elsewhere.
-    fn next_free(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
+    fn next_free_range(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
         let span = Cidr::address_count(size);
         let count = Cidr::address_count(all.prefix) / span;
         let at = |offset: u64| Cidr { first: all.first + (offset * span) as u32, prefix: size };

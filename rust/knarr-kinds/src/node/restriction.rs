@@ -57,14 +57,14 @@ const KUBELET_LABELS: &[&str] = &[
 ];
 
 /// The name of the requesting node, which may be empty, or None if the user is not a node.
-fn node_of<'u>(request: &'u AdmissionRequest<'_>) -> Option<&'u str> {
+fn requesting_node<'u>(request: &'u AdmissionRequest<'_>) -> Option<&'u str> {
     let name = request.user.name.strip_prefix("system:node:")?;
     request.user.groups.iter().any(|group| group == "system:nodes").then_some(name)
 }
 
 impl Plugin for NodeRestriction {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value, reads: &mut Vec<Read>) {
-        let Some(node) = node_of(request).filter(|_| pass == Pass::Mutate) else { return };
+        let Some(node) = requesting_node(request).filter(|_| pass == Pass::Mutate) else { return };
         match (request.resource, request.subresource, request.operation) {
             ("pods", "", Operation::Create) => reads.push(Read::new("", "nodes", "", node)),
             ("pods", "eviction", _) => reads.push(Read::new("", "pods", request.namespace, request.name)),
@@ -79,7 +79,7 @@ impl Plugin for NodeRestriction {
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        let Some(node) = node_of(request) else { return Ok(()) };
+        let Some(node) = requesting_node(request) else { return Ok(()) };
         if node.is_empty() {
             let why = format!("could not determine node from user {}", quote(&request.user.name));
             return Err(request.forbidden(value, why));
@@ -90,7 +90,7 @@ impl Plugin for NodeRestriction {
             ("", "serviceaccounts") => admit_token(request, node, value, reads),
             ("coordination.k8s.io", "leases") => admit_lease(request, node, value),
             ("", "persistentvolumeclaims") => admit_claim(request, node, value),
-            ("storage.k8s.io", "csinodes") if name_of(request, value) != node => {
+            ("storage.k8s.io", "csinodes") if object_name(request, value) != node => {
                 Err(request.forbidden(value, "can only access CSINode with the same name as the requesting node"))
             }
             ("resource.k8s.io", "resourceslices") => admit_resource_slice(request, node, value),
@@ -221,7 +221,7 @@ fn admit_resource_slice(request: &AdmissionRequest<'_>, node: &str, value: &Valu
         .forbidden(value, format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")))
 }
 
-fn name_of<'a>(request: &AdmissionRequest<'a>, value: &'a Value) -> &'a str {
+fn object_name<'a>(request: &AdmissionRequest<'a>, value: &'a Value) -> &'a str {
     if request.name.is_empty() { value.str_at(&["metadata", "name"]) } else { request.name }
 }
 
@@ -231,7 +231,7 @@ fn changes_field(request: &AdmissionRequest<'_>, value: &Value, path: &[&str]) -
 
 fn admit_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     let deny = |why: String| Err(request.forbidden(value, why));
-    let requested = name_of(request, value);
+    let requested = object_name(request, value);
     if requested != node {
         return deny(format!("node \"{node}\" is not allowed to modify node \"{requested}\""));
     }
@@ -316,7 +316,7 @@ fn admit_token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads:
 fn admit_lease(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     const NAMESPACE: &str = "kube-node-lease";
     let deny = |why: String| Err(request.forbidden(value, why));
-    let name = name_of(request, value);
+    let name = object_name(request, value);
     if request.namespace != NAMESPACE {
         return deny(format!("can only access leases in the \"{NAMESPACE}\" system namespace"));
     }

@@ -13,7 +13,7 @@ struct Summary {
     last_restart: String,
 }
 
-fn flag(value: &Value, key: &str) -> bool {
+fn bool_field(value: &Value, key: &str) -> bool {
     value.get(key).and_then(Value::as_bool).unwrap_or_default()
 }
 
@@ -61,8 +61,8 @@ fn summarize(pod: &Value) -> Summary {
         if terminated.is_some_and(|t| number(t, &["exitCode"]) == 0) {
             continue;
         }
-        if sidecar && flag(status, "started") {
-            ready += usize::from(flag(status, "ready"));
+        if sidecar && bool_field(status, "started") {
+            ready += usize::from(bool_field(status, "ready"));
             continue;
         }
         let waiting = status.str_at(&["state", "waiting", "reason"]);
@@ -87,7 +87,7 @@ fn summarize(pod: &Value) -> Summary {
             } else if let Some(t) = status.path(&["state", "terminated"]) {
                 let why = t.str_at(&["reason"]);
                 reason = if why.is_empty() { exit_reason("", t) } else { why.to_owned() };
-            } else if flag(status, "ready") && status.path(&["state", "running"]).is_some() {
+            } else if bool_field(status, "ready") && status.path(&["state", "running"]).is_some() {
                 running = true;
                 ready += 1;
             }

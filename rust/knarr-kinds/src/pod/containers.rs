@@ -83,7 +83,7 @@ pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 errors.push(FieldError::required(path.child("name"), ""));
                 continue;
             }
-            for message in formats::dns1123_subdomain(&formats::mask_trailing_dash(name)) {
+            for message in formats::validate_dns1123_subdomain(&formats::mask_trailing_dash(name)) {
                 errors.push(FieldError::invalid(path.child("name"), name, message));
             }
         }

@@ -3,7 +3,7 @@
 use knarr_schema::rules::NULL;
 use knarr_value::{Map, Str, Value};
 
-use crate::sort;
+use crate::sort_map_keys;
 
 /// Defaults each container's missing requests to its limits.
 pub fn default_container_requests(pod: &mut Value) {
@@ -83,7 +83,7 @@ fn requests_from_limits(resources: &mut Value) {
     if requests.is_empty() {
         resources.remove("requests");
     } else if requests.len() != before {
-        sort(requests);
+        sort_map_keys(requests);
     }
     // Move `claims` to the end, as in the type table.
     if let Some(claims) = resources.remove("claims") {
@@ -113,7 +113,7 @@ pub fn default_pod_level_requests(pod: &mut Value) {
     if requests.is_empty() {
         return;
     }
-    sort(&mut requests);
+    sort_map_keys(&mut requests);
     pod.set_path(&["spec", "resources", "requests"], Value::Map(requests));
 }
 
@@ -136,7 +136,7 @@ fn default_host_network_ports(container: &mut Value) {
 pub fn set_pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
     let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
     let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());
-    let mut sums = super::resources::sum_of(pod.get("spec").unwrap_or(&NULL), "limits");
+    let mut sums = super::resources::sum_container_resources(pod.get("spec").unwrap_or(&NULL), "limits");
     sums.retain(|name, _| name.starts_with("hugepages-") && !is_given(name));
     for (name, sum) in &sums {
         pod.set_path(&["spec", "resources", "limits", name], sum.canonical());

@@ -27,7 +27,7 @@ const POD_SPEC_PATHS: [&[&str]; 4] = [
 /// Drops the gated fields of a Pod's status.
 pub fn drop_status_fields(status: &mut Value) {
     for field in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
-        remove(status, &[field, "allocatedResourcesStatus"]);
+        remove_nested_field(status, &[field, "allocatedResourcesStatus"]);
     }
 }
 
@@ -40,17 +40,17 @@ pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     }
     let Some(spec) = object.path_mut(place) else { return };
     let old = old.and_then(|old| old.path(place));
-    drop_unused(spec, old, &GATED_SPEC_FIELDS);
-    align_service_account(spec, old);
+    drop_unless_stored(spec, old, &GATED_SPEC_FIELDS);
+    sync_service_account_alias(spec, old);
     for field in CONTAINER_LISTS {
         if let Some(containers) = spec.get_mut(field) {
-            drop_unused(containers, old.and_then(|old| old.get(field)), &GATED_CONTAINER_FIELDS);
+            drop_unless_stored(containers, old.and_then(|old| old.get(field)), &GATED_CONTAINER_FIELDS);
         }
     }
 }
 
 /// Copies `serviceAccountName` to its deprecated alias `serviceAccount`, unless an update changes neither.
-fn align_service_account(spec: &mut Value, old: Option<&Value>) {
+fn sync_service_account_alias(spec: &mut Value, old: Option<&Value>) {
     const FIELDS: [&str; 2] = ["serviceAccountName", "serviceAccount"];
     let unchanged = old.is_some_and(|old| FIELDS.iter().all(|field| old.get(field) == spec.get(field)));
     if let Some(name) = spec.get(FIELDS[0]).filter(|name| !unchanged && spec.get(FIELDS[1]) != Some(name)).cloned() {
@@ -58,23 +58,23 @@ fn align_service_account(spec: &mut Value, old: Option<&Value>) {
     }
 }
 
-fn drop_unused(value: &mut Value, old: Option<&Value>, paths: &[&[&str]]) {
-    for path in paths.iter().filter(|path| !old.is_some_and(|old| has(old, path))) {
-        remove(value, path);
+fn drop_unless_stored(value: &mut Value, old: Option<&Value>, paths: &[&[&str]]) {
+    for path in paths.iter().filter(|path| !old.is_some_and(|old| has_nested_field(old, path))) {
+        remove_nested_field(value, path);
     }
 }
 
-fn has(value: &Value, path: &[&str]) -> bool {
+fn has_nested_field(value: &Value, path: &[&str]) -> bool {
     match (value, path) {
         (_, []) => true,
-        (Value::List(items), _) => items.iter().any(|item| has(item, path)),
-        (_, [field, rest @ ..]) => value.get(field).is_some_and(|child| has(child, rest)),
+        (Value::List(items), _) => items.iter().any(|item| has_nested_field(item, path)),
+        (_, [field, rest @ ..]) => value.get(field).is_some_and(|child| has_nested_field(child, rest)),
     }
 }
 
-fn remove(value: &mut Value, path: &[&str]) {
+fn remove_nested_field(value: &mut Value, path: &[&str]) {
     match (value, path) {
-        (Value::List(items), _) => items.iter_mut().for_each(|item| remove(item, path)),
+        (Value::List(items), _) => items.iter_mut().for_each(|item| remove_nested_field(item, path)),
         // Drop the lifecycle too if it becomes empty.
         (Value::Map(map), ["lifecycle", field])
             if map
@@ -85,7 +85,9 @@ fn remove(value: &mut Value, path: &[&str]) {
             map.remove("lifecycle");
         }
         (Value::Map(map), [field]) => drop(map.remove(field)),
-        (Value::Map(map), [field, rest @ ..]) => map.get_mut(field).into_iter().for_each(|child| remove(child, rest)),
+        (Value::Map(map), [field, rest @ ..]) => {
+            map.get_mut(field).into_iter().for_each(|child| remove_nested_field(child, rest))
+        }
         _ => {}
     }
 }

@@ -16,17 +16,17 @@ const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 /// Adds the requirements to all affinity terms and topology spread constraints.
-pub fn merge(pod: &mut Value, _old: Option<&Value>) {
+pub fn merge_into_selectors(pod: &mut Value, _old: Option<&Value>) {
     let Some(labels) = pod.path(&["metadata", "labels"]).and_then(Value::as_map).cloned() else { return };
     let Some(spec) = pod.get_mut("spec") else { return };
-    for constraint in list(spec, "topologySpreadConstraints") {
+    for constraint in list_field_mut(spec, "topologySpreadConstraints") {
         add_requirements(constraint, &labels, "matchLabelKeys", "In");
     }
     let Some(affinity) = spec.get_mut("affinity") else { return };
     for kind in ["podAffinity", "podAntiAffinity"] {
         let Some(terms) = affinity.get_mut(kind) else { continue };
-        list(terms, REQUIRED).iter_mut().for_each(|term| merge_term(term, &labels));
-        for weighted in list(terms, PREFERRED) {
+        list_field_mut(terms, REQUIRED).iter_mut().for_each(|term| merge_term(term, &labels));
+        for weighted in list_field_mut(terms, PREFERRED) {
             if let Some(term) = weighted.get_mut("podAffinityTerm") {
                 merge_term(term, &labels);
             }
@@ -39,7 +39,7 @@ fn merge_term(term: &mut Value, labels: &Map) {
     add_requirements(term, labels, "mismatchLabelKeys", "NotIn");
 }
 
-fn list<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
+fn list_field_mut<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
     match value.get_mut(field) {
         Some(Value::List(items)) => items,
         _ => &mut [],
@@ -68,7 +68,7 @@ fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str)
 
 /// Validates the label keys of an affinity term or spread constraint. A pod's selector already contains the merged
 /// keys, so a key conflicts only if the selector has it twice.
-pub fn check(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_label_keys(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let keys = |field: &str| crate::list(scope.value, field).iter().map(|key| key.as_str().unwrap_or(""));
     let selector = scope.get("labelSelector");
     for field in ["matchLabelKeys", "mismatchLabelKeys"].into_iter().filter(|field| keys(field).len() > 0) {
@@ -79,7 +79,7 @@ pub fn check(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
         for (index, key) in keys(field).enumerate() {
             let invalid = |why| FieldError::invalid(path.index(index).text(), key, why);
-            errors.extend(formats::qualified_name(key).into_iter().map(invalid));
+            errors.extend(formats::validate_qualified_name(key).into_iter().map(invalid));
         }
     }
     let positions: BTreeMap<&str, usize> = keys("matchLabelKeys").zip(0..).collect();
@@ -113,7 +113,7 @@ mod tests {
             "spec": { "affinity": { "podAntiAffinity": { (REQUIRED): [(term())], (PREFERRED): [{ "podAffinityTerm": (term()) }] } },
                 "topologySpreadConstraints": [{ "matchLabelKeys": ["version"], "labelSelector": {} }, { "matchLabelKeys": ["version"] }] }
         });
-        merge(&mut pod, None);
+        merge_into_selectors(&mut pod, None);
         let expressions = |at: &Value| at.path(&["labelSelector", "matchExpressions"]).cloned();
         let version = value!({ "key": "version", "operator": "In", "values": ["7"] });
         let tenant = value!({ "key": "tenant", "operator": "NotIn", "values": ["a"] });

@@ -23,7 +23,7 @@ mod warnings;
 mod windows;
 
 use knarr_schema::Natives;
-use knarr_schema::library::{Rule, with};
+use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::path::Path;
 use knarr_schema::table::cells::text_or;
 use knarr_value::Value;
@@ -34,7 +34,7 @@ pub use resources::{
     allows_overcommit, check_limits, is_standard_quota, validate_amount, validate_amounts,
     validate_container_resource_name, validate_resource_name,
 };
-pub use warnings::{deprecated_label, warn_about_required_node_term};
+pub use warnings::{deprecated_label_warning, warn_about_required_node_term};
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -50,12 +50,12 @@ fn each_container(spec: &Value, path: &Path<'_>, see: &mut dyn FnMut(&Value, &Pa
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("resources", Rule::With(|given| with(given, resources::validate_requirements))),
+        ("resources", Rule::With(|given| rule_with_args(given, resources::validate_requirements))),
         ("hostPorts", Rule::Plain(containers::validate_host_ports)),
         ("hostNetworkPorts", Rule::Plain(containers::validate_host_network_ports)),
         ("initHostPorts", Rule::Plain(containers::validate_init_host_ports)),
         ("hostSysctls", Rule::Plain(spec::validate_host_sysctls)),
-        ("labelKeys", Rule::Plain(label_keys::check)),
+        ("labelKeys", Rule::Plain(label_keys::validate_label_keys)),
         ("overhead", Rule::Plain(resources::validate_overhead)),
         ("withinPodResources", Rule::Plain(resources::validate_within_pod)),
         ("ephemeralClaimNames", Rule::Plain(volumes::validate_ephemeral_claim_names)),
@@ -83,8 +83,8 @@ pub const NATIVES: Natives = Natives {
         ("trimmed", Rule::Plain(spec::validate_image_trimmed)),
         ("minDomains", Rule::Plain(spec::validate_min_domains)),
         ("osName", Rule::Plain(spec::validate_os_name)),
-        ("fieldRef", Rule::With(|given| with(given, references::validate_field_ref))),
-        ("resourceFieldRef", Rule::With(|given| with(given, references::validate_resource_field_ref))),
+        ("fieldRef", Rule::With(|given| rule_with_args(given, references::validate_field_ref))),
+        ("resourceFieldRef", Rule::With(|given| rule_with_args(given, references::validate_resource_field_ref))),
         ("portNumberOrName", Rule::Plain(references::validate_port)),
         ("ephemeralContainers", Rule::Plain(ephemeral::validate_added)),
         ("ephemeralNotStatic", Rule::Plain(ephemeral::validate_not_static)),
@@ -92,9 +92,9 @@ pub const NATIVES: Natives = Natives {
         ("templateAnnotations", Rule::Plain(annotations::validate_template)),
         ("podUpdate", Rule::Plain(update::validate)),
         ("podResize", Rule::Plain(resize::validate)),
-        ("podStatusUpdate", Rule::Plain(status_update::validate)),
-        ("podWarnings", Rule::Plain(warnings::collect)),
-        ("nameWarning", Rule::With(|given| with(given, warnings::warn_about_name))),
+        ("podStatusUpdate", Rule::Plain(status_update::validate_status_update)),
+        ("podWarnings", Rule::Plain(warnings::collect_pod_warnings)),
+        ("nameWarning", Rule::With(|given| rule_with_args(given, warnings::warn_about_name))),
     ],
     defaults: &[
         ("imagePullPolicy", defaults::default_image_pull_policy),
@@ -104,7 +104,7 @@ pub const NATIVES: Natives = Natives {
     ],
     steps: &[
         ("gatedFields", feature_gates::drop_fields),
-        ("labelKeys", label_keys::merge),
+        ("labelKeys", label_keys::merge_into_selectors),
         ("appArmorFields", profiles::apparmor_from_annotations),
         ("podHugePages", defaults::set_pod_level_huge_pages),
         ("podStatus", status::initialize),

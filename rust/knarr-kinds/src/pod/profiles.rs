@@ -16,12 +16,12 @@ const SECCOMP_FIELD: &str = "seccompProfile";
 const APPARMOR_NAME_BYTES_MAX: usize = 4095;
 
 /// Returns a profile from the security context of a PodSpec or container.
-pub fn find<'v>(holder: &'v Value, field: &str) -> Option<&'v Value> {
+pub fn find_profile<'v>(holder: &'v Value, field: &str) -> Option<&'v Value> {
     holder.path(&["securityContext", field])
 }
 
 /// Converts a legacy annotation's value to a profile.
-fn parse(annotation: &str) -> Option<Value> {
+fn parse_profile_annotation(annotation: &str) -> Option<Value> {
     match annotation {
         "unconfined" => Some(value!({"type": "Unconfined"})),
         "runtime/default" | "docker/default" => Some(value!({"type": "RuntimeDefault"})),
@@ -41,8 +41,8 @@ pub fn own_apparmor_annotation(
 ) -> Option<(String, Option<Value>)> {
     annotations.as_map()?;
     let key = format!("{APPARMOR}{}", text(container, "name"));
-    let profile = parse(annotations.get(&key)?.as_str()?);
-    (profile.is_none() || profile.as_ref() != find(spec, APPARMOR_FIELD)).then_some((key, profile))
+    let profile = parse_profile_annotation(annotations.get(&key)?.as_str()?);
+    (profile.is_none() || profile.as_ref() != find_profile(spec, APPARMOR_FIELD)).then_some((key, profile))
 }
 
 /// Gives the containers of a new Pod the AppArmor profiles of its annotations, because nodes read only the fields.
@@ -55,7 +55,8 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
     let mut missing = Vec::new();
     for field in CONTAINER_LISTS.into_iter().filter(|_| !is_windows(spec)) {
         let containers = list(spec, field).iter().enumerate();
-        for (index, container) in containers.filter(|(_, container)| find(container, APPARMOR_FIELD).is_none()) {
+        for (index, container) in containers.filter(|(_, container)| find_profile(container, APPARMOR_FIELD).is_none())
+        {
             let profile = own_apparmor_annotation(annotations, spec, container).and_then(|(_, profile)| profile);
             missing.extend(profile.filter(is_valid).map(|profile| (field, index, profile)));
         }
@@ -76,7 +77,7 @@ pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError
         if !matches!(text(profile, "type"), "Localhost" | "RuntimeDefault" | "Unconfined") {
             return;
         }
-        let named = parse(annotation).unwrap_or_else(|| NULL.clone());
+        let named = parse_profile_annotation(annotation).unwrap_or_else(|| NULL.clone());
         let (part, word) = match text(profile, "type") {
             kind if kind != text(&named, "type") => ("type", "type"),
             "Localhost" if named.get("localhostProfile") != profile.get("localhostProfile") => {
@@ -87,16 +88,18 @@ pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError
         let place = holder.child(&format!("securityContext.{field}.{part}"));
         errors.push(FieldError::forbidden(place, format!("{what} {word} in annotation and field must match")));
     };
-    compare(SECCOMP_POD, find(spec, SECCOMP_FIELD), &path, (SECCOMP_FIELD, "seccomp"));
+    compare(SECCOMP_POD, find_profile(spec, SECCOMP_FIELD), &path, (SECCOMP_FIELD, "seccomp"));
     each_container(spec, &path, &mut |container, path| {
         let name = text(container, "name");
         compare(
             &format!("{SECCOMP_CONTAINER}{name}"),
-            find(container, SECCOMP_FIELD),
+            find_profile(container, SECCOMP_FIELD),
             path,
             (SECCOMP_FIELD, "seccomp"),
         );
-        let profile = find(container, APPARMOR_FIELD).or(find(spec, APPARMOR_FIELD)).filter(|_| !is_windows(spec));
+        let profile = find_profile(container, APPARMOR_FIELD)
+            .or(find_profile(spec, APPARMOR_FIELD))
+            .filter(|_| !is_windows(spec));
         compare(&format!("{APPARMOR}{name}"), profile, path, (APPARMOR_FIELD, "apparmor"));
     });
 }

@@ -81,7 +81,7 @@ pub fn validate_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, errors: &
         match base {
             "metadata.annotations" | "metadata.labels" => {
                 let key = if base == "metadata.annotations" { key.to_lowercase() } else { key.to_string() };
-                for message in formats::qualified_name(&key) {
+                for message in formats::validate_qualified_name(&key) {
                     errors.push(FieldError::invalid(scope.path.text(), key.as_str(), message));
                 }
             }

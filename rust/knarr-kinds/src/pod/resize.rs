@@ -12,7 +12,7 @@ use super::update::set_or_remove;
 use crate::{list, text};
 
 const FIELDS: [&str; 2] = ["initContainers", "containers"];
-const AMOUNTS: [&str; 2] = ["requests", "limits"];
+const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
@@ -27,7 +27,7 @@ pub fn prepare(pod: &mut Value, old: Option<&Value>) {
     }
     let mut spec = was.clone();
     for field in FIELDS {
-        let merged = merge(list(now, field), list(was, field));
+        let merged = merge_container_resources(list(now, field), list(was, field));
         if !merged.is_empty() {
             set_or_remove(&mut spec, field, Some(&Value::List(merged)));
         }
@@ -41,7 +41,7 @@ pub fn prepare(pod: &mut Value, old: Option<&Value>) {
     }
 }
 
-fn merge(new: &[Value], old: &[Value]) -> Vec<Value> {
+fn merge_container_resources(new: &[Value], old: &[Value]) -> Vec<Value> {
     if new.iter().zip(old).any(|(new, old)| text(new, "name") != text(old, "name")) {
         return new.to_vec();
     }
@@ -109,7 +109,9 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Why this pod cannot be resized at all.
 fn unsupported_reason(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
     let whole = |spec: &Value| {
-        AMOUNTS.iter().any(|amounts| spec.path(&["resources", amounts]).is_some_and(|amounts| !amounts.is_empty()))
+        RESOURCE_LISTS
+            .iter()
+            .any(|amounts| spec.path(&["resources", amounts]).is_some_and(|amounts| !amounts.is_empty()))
     };
     if whole(old) || whole(new) {
         return Some("pods with pod-level resources cannot be resized");
@@ -145,7 +147,7 @@ fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, erro
 
 /// Rejects a resize that removes a request or limit.
 fn validate_none_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
-    for amounts in AMOUNTS {
+    for amounts in RESOURCE_LISTS {
         let now = new.path(&["resources", amounts]).unwrap_or(&NULL);
         let mut was = old.path(&["resources", amounts]).and_then(Value::as_map).into_iter().flat_map(|map| map.iter());
         if was.any(|(name, _)| now.get(name).is_none()) {
@@ -172,5 +174,5 @@ fn differs_only_in_resizable(new: &Value, old: &Value) -> bool {
     let had = |amounts: &str| old.path(&["resources", amounts]).is_some();
     semantic_eq(&rest(new), &rest(old))
         && old.path(&["resources", "claims"]).is_none()
-        && AMOUNTS.iter().all(|amounts| !had(amounts) || semantic_eq(&other(new, amounts), &other(old, amounts)))
+        && RESOURCE_LISTS.iter().all(|amounts| !had(amounts) || semantic_eq(&other(new, amounts), &other(old, amounts)))
 }

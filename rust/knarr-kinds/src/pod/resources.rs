@@ -12,16 +12,16 @@ use serde::Deserialize;
 
 const HUGE_PAGES_PREFIX: &str = "hugepages-";
 
-fn is_native(name: &str) -> bool {
+fn is_native_resource(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
 /// Whether a container's limit for this resource may exceed its request.
 pub fn allows_overcommit(name: &str) -> bool {
-    is_native(name) && !name.starts_with(HUGE_PAGES_PREFIX)
+    is_native_resource(name) && !name.starts_with(HUGE_PAGES_PREFIX)
 }
 
-fn is_standard(name: &str) -> bool {
+fn is_standard_container_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with(HUGE_PAGES_PREFIX)
 }
 
@@ -53,28 +53,28 @@ pub fn is_standard_quota(name: &str) -> bool {
 }
 
 /// Whether the resource is counted in whole units, as object counts and extended resources are.
-fn is_integer(name: &str) -> bool {
-    is_object_count(name) || is_extended(name)
+fn is_integer_resource(name: &str) -> bool {
+    is_object_count(name) || is_extended_resource(name)
 }
 
-fn is_extended(name: &str) -> bool {
-    if is_native(name) || name.starts_with("requests.") {
+fn is_extended_resource(name: &str) -> bool {
+    if is_native_resource(name) || name.starts_with("requests.") {
         return false;
     }
-    formats::qualified_name(&format!("requests.{name}")).is_empty()
+    formats::validate_qualified_name(&format!("requests.{name}")).is_empty()
 }
 
-fn quantity(value: &Value) -> Option<Quantity> {
+fn parse_quantity(value: &Value) -> Option<Quantity> {
     Quantity::parse(value.as_str()?).ok()
 }
 
 /// Checks that a quantity is not negative, and is an integer for countable resources.
 pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
-    let Some(quantity) = quantity(value) else { return };
+    let Some(quantity) = parse_quantity(value) else { return };
     if quantity.is_negative() {
         errors.push(FieldError::invalid(path.clone(), quantity.canonical(), "must be greater than or equal to 0"));
     }
-    if is_integer(name) && !quantity.is_integer() {
+    if is_integer_resource(name) && !quantity.is_integer() {
         errors.push(FieldError::invalid(path, quantity.canonical(), "must be an integer"));
     }
 }
@@ -82,7 +82,7 @@ pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec
 /// Validates a resource name, and returns whether it is valid.
 pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
-    for message in formats::qualified_name(name) {
+    for message in formats::validate_qualified_name(name) {
         errors.push(FieldError::invalid(path, name, message));
     }
     if errors.len() > before {
@@ -97,10 +97,10 @@ pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldErro
 pub fn validate_container_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     validate_resource_name(name, path, errors);
     if !name.contains('/') {
-        if !is_standard(name) {
+        if !is_standard_container_resource(name) {
             errors.push(FieldError::invalid(path, name, "must be a standard resource for containers"));
         }
-    } else if !is_native(name) && !is_extended(name) {
+    } else if !is_native_resource(name) && !is_extended_resource(name) {
         errors.push(FieldError::invalid(path, name, "doesn't follow extended resource name standard"));
     }
 }
@@ -131,7 +131,7 @@ pub struct RequirementsOptions {
 }
 
 fn validate_huge_pages(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
-    let Some(amount) = quantity(value) else { return };
+    let Some(amount) = parse_quantity(value) else { return };
     let size =
         name.strip_prefix(HUGE_PAGES_PREFIX).and_then(|size| Quantity::parse(size).ok()).filter(Quantity::is_integer);
     let (size, total) = (size.map_or(0, |size| size.as_bytes_ceil()), amount.as_bytes_ceil());
@@ -152,7 +152,7 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
     let (mut plain, mut huge_pages) = (false, false);
     let mut one = |name: &str, value: &Value, list: &Path<'_>, errors: &mut Vec<FieldError>| {
         // Common names are accepted without building an error path.
-        let fine = matches!(name, "cpu" | "memory") && quantity(value).is_some_and(|q| !q.is_negative());
+        let fine = matches!(name, "cpu" | "memory") && parse_quantity(value).is_some_and(|q| !q.is_negative());
         plain |= matches!(name, "cpu" | "memory");
         if fine {
             return;
@@ -170,8 +170,8 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
     }
     for (name, value) in requests.as_map().into_iter().flat_map(|map| map.iter()) {
         one(name, value, &request_path, errors);
-        let Some(request) = quantity(value) else { continue };
-        match limits.get(name).and_then(quantity) {
+        let Some(request) = parse_quantity(value) else { continue };
+        match limits.get(name).and_then(parse_quantity) {
             Some(limit) => {
                 let words = match (allows_overcommit(name), request.cmp(&limit)) {
                     (false, order) if order.is_ne() => "must be equal to",
@@ -220,7 +220,7 @@ fn validate_claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec
             errors.push(FieldError::required(place.clone(), ""));
             continue;
         }
-        for why in formats::dns1123_label(request).into_iter().filter(|_| !request.is_empty()) {
+        for why in formats::validate_dns1123_label(request).into_iter().filter(|_| !request.is_empty()) {
             errors.push(FieldError::invalid(path.index(index).child("request"), request, why));
         }
         let key = if request.is_empty() { name.to_string() } else { format!("{name}/{request}") };
@@ -259,10 +259,10 @@ pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks that the containers fit within the pod-level resources. The group's root must be the PodSpec.
 pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
-    let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(quantity);
+    let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(parse_quantity);
     for which in ["requests", "limits"] {
         // The containers' limits may add up to more than the pod's, except for huge pages.
-        let sums = sum_of(spec, which)
+        let sums = sum_container_resources(spec, which)
             .into_iter()
             .filter(|(name, _)| which == "requests" || name.starts_with(HUGE_PAGES_PREFIX));
         for (name, sum) in sums {
@@ -286,7 +286,7 @@ pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The total `requests` or `limits` of a PodSpec's containers.
-pub fn sum_of(spec: &Value, which: &str) -> BTreeMap<Str, Quantity> {
+pub fn sum_container_resources(spec: &Value, which: &str) -> BTreeMap<Str, Quantity> {
     let of = |container: &Value| {
         Quantities(knarr_pod::resources::amounts(container, which).map(|(name, one)| (name.into(), one)).collect())
     };

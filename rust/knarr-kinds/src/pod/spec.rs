@@ -25,7 +25,7 @@ pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             continue;
         }
         let name = search.strip_suffix('.').unwrap_or(search);
-        for message in formats::dns1123_subdomain_underscore(name) {
+        for message in formats::validate_underscore_subdomain(name) {
             errors.push(FieldError::invalid(scope.path.index(index).text(), name, message));
         }
     }
@@ -34,7 +34,7 @@ pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Validates a gate's name. Errors are reported on the gate itself.
 pub fn validate_gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("name");
-    for message in formats::qualified_name(name) {
+    for message in formats::validate_qualified_name(name) {
         errors.push(FieldError::invalid(scope.path.text(), name, message));
     }
 }
@@ -58,7 +58,7 @@ pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 pub fn validate_affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for name in scope.value.as_list().unwrap_or(&[]) {
         let name = name.as_str().unwrap_or("");
-        for message in formats::dns1123_label(name) {
+        for message in formats::validate_dns1123_label(name) {
             let path = scope.path.text();
             errors.push(FieldError::invalid(path.strip_suffix('s').unwrap_or(&path), name, message));
         }
@@ -81,7 +81,7 @@ pub fn validate_toleration_effect(scope: &Scope<'_>, errors: &mut Vec<FieldError
 pub fn validate_toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let value = scope.text("value");
     let detail = match scope.text("operator") {
-        "" | "Equal" => formats::label_value(value).join(";"),
+        "" | "Equal" => formats::validate_label_value(value).join(";"),
         "Exists" if !is_unset(scope.get("value")) => "value must be empty when `operator` is 'Exists'".into(),
         _ => return,
     };

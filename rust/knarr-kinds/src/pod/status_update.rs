@@ -8,14 +8,14 @@ use knarr_value::Value;
 
 use crate::{index_by_field, list, text};
 
-pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     let path = scope.path.field("status");
     let (now, was) = (scope.get("status"), old.get("status").unwrap_or(&NULL));
     let spec = old.get("spec").unwrap_or(&NULL);
     let node = text(now, "nominatedNodeName");
     if node != text(was, "nominatedNodeName") && !node.is_empty() {
-        for message in formats::dns1123_subdomain(node) {
+        for message in formats::validate_dns1123_subdomain(node) {
             errors.push(FieldError::invalid(path.child("nominatedNodeName"), node, message));
         }
     }
@@ -29,9 +29,9 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut containers = index_by_field(list(spec, "initContainers"), "name");
     containers.extend(index_by_field(list(spec, "containers"), "name"));
     for (field, kind) in [
-        ("containerStatuses", Kind::Main),
-        ("initContainerStatuses", Kind::Init),
-        ("ephemeralContainerStatuses", Kind::Ephemeral),
+        ("containerStatuses", ContainerKind::Main),
+        ("initContainerStatuses", ContainerKind::Init),
+        ("ephemeralContainerStatuses", ContainerKind::Ephemeral),
     ] {
         let place = path.field(field);
         let current = index_by_field(list(now, field), "name");
@@ -67,23 +67,23 @@ fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum ContainerKind {
     Main,
     Init,
     Ephemeral,
 }
 
-fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: Kind) -> bool {
+fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: ContainerKind) -> bool {
     let policy = match text(spec, "restartPolicy") {
         "" => "Always",
         policy => policy,
     };
     let own = container.map_or("", |c| text(c, "restartPolicy"));
     match (kind, own) {
-        (Kind::Ephemeral, _) => false,
+        (ContainerKind::Ephemeral, _) => false,
         (_, "Always") => true,
-        (Kind::Main, "Never") => false,
-        (Kind::Main, "OnFailure") => code != 0,
+        (ContainerKind::Main, "Never") => false,
+        (ContainerKind::Main, "OnFailure") => code != 0,
         _ => policy == "Always" || (policy == "OnFailure" && code != 0),
     }
 }

@@ -152,7 +152,9 @@ fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, erro
         let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
         errors.push(FieldError::invalid(path.text(), out.path(&TERMS).cloned().unwrap_or_default(), detail));
     } else {
-        for (index, (now, _)) in now.iter().zip(was).enumerate().filter(|(_, (now, was))| !narrows(now, was)) {
+        for (index, (now, _)) in
+            now.iter().zip(was).enumerate().filter(|(_, (now, was))| !only_adds_requirements(now, was))
+        {
             let detail = "only additions are allowed (no mutations or deletions)";
             errors.push(FieldError::invalid(path.index(index).text(), now.clone(), detail));
         }
@@ -167,7 +169,7 @@ fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, erro
 }
 
 /// Whether a term begins with the requirements of the old one. An empty term matches no node, so it must stay empty.
-fn narrows(new: &Value, old: &Value) -> bool {
+fn only_adds_requirements(new: &Value, old: &Value) -> bool {
     let lists = ["matchExpressions", "matchFields"].map(|field| (list(new, field), list(old, field)));
     let was_empty = lists.iter().all(|(_, old)| old.is_empty());
     lists.iter().all(|(new, old)| new.starts_with(old) && (!was_empty || new.is_empty()))

@@ -229,7 +229,7 @@ pub fn validate_ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldE
         let (place, name) = (path.index(index), text(volume, "name"));
         if let Some(claim) = claim_of(volume).filter(|_| !name.is_empty()) {
             let invalid = |why| FieldError::invalid(place.child("name"), name, format!("PVC name {claim:?}: {why}"));
-            errors.extend(formats::dns1123_subdomain(&claim).into_iter().map(invalid));
+            errors.extend(formats::validate_dns1123_subdomain(&claim).into_iter().map(invalid));
         }
         let used = volume.str_at(&["persistentVolumeClaim", "claimName"]);
         if claims.contains(used) {

@@ -63,12 +63,12 @@ fn warn(path: String, words: impl Into<String>, lines: &mut Warnings) {
     lines.push(FieldError::invalid(path, Value::Null, words));
 }
 
-fn has(value: &Value, field: &str) -> bool {
+fn has_field(value: &Value, field: &str) -> bool {
     value.get(field).is_some_and(|value| !value.is_null())
 }
 
 /// Returns Kubernetes' warning for a deprecated node label.
-pub fn deprecated_label(key: &str) -> Option<&'static str> {
+pub fn deprecated_label_warning(key: &str) -> Option<&'static str> {
     DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
 }
 
@@ -81,7 +81,7 @@ pub struct NameOptions {
 
 /// Warns about a name that is unsuitable as part of a hostname.
 pub fn warn_about_name(given: &NameOptions, scope: &Scope<'_>, lines: &mut Warnings) {
-    let wrong = formats::dns1123_label(text(scope.get("metadata"), "name"));
+    let wrong = formats::validate_dns1123_label(text(scope.get("metadata"), "name"));
     if !wrong.is_empty() {
         let words = format!(
             "this is used in {}, which can result in surprising behavior; a DNS label is recommended: [{}]",
@@ -93,7 +93,7 @@ pub fn warn_about_name(given: &NameOptions, scope: &Scope<'_>, lines: &mut Warni
 }
 
 /// Collects the warnings of a Pod or a PodTemplateSpec.
-pub fn collect(scope: &Scope<'_>, lines: &mut Warnings) {
+pub fn collect_pod_warnings(scope: &Scope<'_>, lines: &mut Warnings) {
     let (spec, spec_path) = (scope.get("spec"), scope.path.field("spec"));
     warn_about_node_selection(spec, &spec_path, lines);
     let annotations = scope.get("metadata").get("annotations").unwrap_or(&NULL);
@@ -114,17 +114,17 @@ pub fn collect(scope: &Scope<'_>, lines: &mut Warnings) {
     for name in WHOLE_BYTES {
         warn_about_fractional_bytes(spec.get("overhead").unwrap_or(&NULL), name, &spec_path.field("overhead"), lines);
     }
-    if annotations.get(SECCOMP_POD).is_some() && !has_profile(spec) {
+    if annotations.get(SECCOMP_POD).is_some() && !has_seccomp_profile(spec) {
         warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, lines);
     }
     each_container(spec, &spec_path, &mut |container, path| {
         let key = format!("{SECCOMP_CONTAINER}{}", text(container, "name"));
-        if annotations.get(&key).is_some() && !has_profile(container) {
+        if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, lines);
         }
         // Skip the warning if a template also sets the field. In a pod, the field was copied from the annotation.
-        let given =
-            scope.value.get("status").is_none() && profiles::find(container, profiles::APPARMOR_FIELD).is_some();
+        let given = scope.value.get("status").is_none()
+            && profiles::find_profile(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
             let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
             warn(annotations_path.key(&key).text(), words, lines);
@@ -150,14 +150,14 @@ pub fn collect(scope: &Scope<'_>, lines: &mut Warnings) {
     }
 }
 
-fn has_profile(of: &Value) -> bool {
-    of.get("securityContext").is_some_and(|context| has(context, "seccompProfile"))
+fn has_seccomp_profile(of: &Value) -> bool {
+    of.get("securityContext").is_some_and(|context| has_field(context, "seccompProfile"))
 }
 
 fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let selector = path.field("nodeSelector");
     for (key, _) in spec.get("nodeSelector").and_then(Value::as_map).into_iter().flat_map(|map| map.iter()) {
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             warn(selector.key(key).text(), words, lines);
         }
     }
@@ -178,7 +178,7 @@ fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings
     let constraints = path.field("topologySpreadConstraints");
     for (index, constraint) in list(spec, "topologySpreadConstraints").iter().enumerate() {
         let key = text(constraint, "topologyKey");
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             warn(constraints.index(index).child("topologyKey"), format!("{key} is {words}"), lines);
         }
         warn_about_null_selector(constraint, &constraints.index(index), lines);
@@ -194,7 +194,7 @@ fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut
     let expressions = path.field("matchExpressions");
     for (index, expression) in list(term, "matchExpressions").iter().enumerate() {
         let (key, place) = (text(expression, "key"), expressions.index(index));
-        if let Some(words) = deprecated_label(key) {
+        if let Some(words) = deprecated_label_warning(key) {
             warn(place.child("key"), format!("{key} is {words}"), lines);
         }
         if !values {
@@ -203,7 +203,7 @@ fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut
         let place = place.field("values");
         for (index, value) in list(expression, "values").iter().enumerate() {
             let value = value.as_str().unwrap_or("");
-            for wrong in formats::label_value(value) {
+            for wrong in formats::validate_label_value(value) {
                 warn(place.index(index).text(), format!("{value} is invalid, {wrong}"), lines);
             }
         }
@@ -233,7 +233,7 @@ fn warn_about_pod_affinity(spec: &Value, path: &Path<'_>, lines: &mut Warnings) 
 }
 
 fn warn_about_null_selector(of: &Value, path: &Path<'_>, lines: &mut Warnings) {
-    if !has(of, "labelSelector") {
+    if !has_field(of, "labelSelector") {
         warn(path.child("labelSelector"), "a null labelSelector results in matching no pod", lines);
     }
 }
@@ -269,7 +269,7 @@ fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, lines: &mut W
         }
         // Do not warn if the value extends its previous definition, as in `$(PATH):/bin`.
         let (value, reference) = (text(variable, "value"), format!("$({name})"));
-        if has(variable, "valueFrom") || value == reference || !value.contains(&reference) {
+        if has_field(variable, "valueFrom") || value == reference || !value.contains(&reference) {
             let words = format!("hides previous definition of \"{name}\", which may be dropped when using apply");
             warn(place.index(index).text(), words, lines);
         }
@@ -336,7 +336,7 @@ fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
 fn warn_about_volumes(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let place = path.field("volumes");
     for (index, volume) in list(spec, "volumes").iter().enumerate() {
-        for (_, shown, words) in DEPRECATED_VOLUMES.iter().filter(|(field, ..)| has(volume, field)) {
+        for (_, shown, words) in DEPRECATED_VOLUMES.iter().filter(|(field, ..)| has_field(volume, field)) {
             warn(place.index(index).child(shown), *words, lines);
         }
         if let Some(spec) = volume.path(&["ephemeral", "volumeClaimTemplate", "spec"]) {
@@ -350,12 +350,12 @@ fn warn_about_volumes(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
 }
 
 /// A path in a volume and, if the volume has several sources, its source.
-struct File<'a> {
+struct VolumeFile<'a> {
     path: &'a str,
     source: String,
 }
 
-impl std::fmt::Display for File<'_> {
+impl std::fmt::Display for VolumeFile<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.source.is_empty() {
             write!(f, "\"{}\"", self.path)
@@ -365,8 +365,9 @@ impl std::fmt::Display for File<'_> {
     }
 }
 
-fn files<'a>(of: &'a Value, source: &str) -> Vec<File<'a>> {
-    let file = |item: &'a Value| File { path: text(item, "path").trim_end_matches('/'), source: source.to_owned() };
+fn volume_files<'a>(of: &'a Value, source: &str) -> Vec<VolumeFile<'a>> {
+    let file =
+        |item: &'a Value| VolumeFile { path: text(item, "path").trim_end_matches('/'), source: source.to_owned() };
     list(of, "items").iter().map(file).collect()
 }
 
@@ -374,11 +375,11 @@ fn files<'a>(of: &'a Value, source: &str) -> Vec<File<'a>> {
 fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
     let name = text(volume, "name");
     let (what, all) = if let Some(map) = volume.get("configMap") {
-        (format!("ConfigMap \"{}\"", text(map, "name")), files(map, ""))
+        (format!("ConfigMap \"{}\"", text(map, "name")), volume_files(map, ""))
     } else if let Some(secret) = volume.get("secret") {
-        (format!("Secret \"{}\"", text(secret, "secretName")), files(secret, ""))
+        (format!("Secret \"{}\"", text(secret, "secretName")), volume_files(secret, ""))
     } else if let Some(fields) = volume.get("downwardAPI") {
-        ("DownwardAPI".to_owned(), files(fields, ""))
+        ("DownwardAPI".to_owned(), volume_files(fields, ""))
     } else if let Some(projected) = volume.get("projected") {
         let mut all = Vec::new();
         for source in list(projected, "sources") {
@@ -413,18 +414,18 @@ fn find_overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usi
     above.chain(below).map(|(_, position)| *position).collect()
 }
 
-fn projected_files(source: &Value) -> Vec<File<'_>> {
-    let one = |path, source: String| vec![File { path: str::trim_end_matches(path, '/'), source }];
+fn projected_files(source: &Value) -> Vec<VolumeFile<'_>> {
+    let one = |path, source: String| vec![VolumeFile { path: str::trim_end_matches(path, '/'), source }];
     if let Some(map) = source.get("configMap") {
-        files(map, &format!("ConfigMap \"{}\"", text(map, "name")))
+        volume_files(map, &format!("ConfigMap \"{}\"", text(map, "name")))
     } else if let Some(secret) = source.get("secret") {
-        files(secret, &format!("Secret \"{}\"", text(secret, "name")))
+        volume_files(secret, &format!("Secret \"{}\"", text(secret, "name")))
     } else if let Some(fields) = source.get("downwardAPI") {
-        files(fields, "DownwardAPI")
+        volume_files(fields, "DownwardAPI")
     } else if let Some(token) = source.get("serviceAccountToken") {
         one(text(token, "path"), "ServiceAccountToken".to_owned())
     } else if let Some(bundle) = source.get("clusterTrustBundle") {
-        let name = if has(bundle, "name") { text(bundle, "name") } else { text(bundle, "signerName") };
+        let name = if has_field(bundle, "name") { text(bundle, "name") } else { text(bundle, "signerName") };
         one(text(bundle, "path"), format!("ClusterTrustBundle \"{name}\""))
     } else {
         Vec::new()

@@ -46,7 +46,7 @@ fn is_netbios_name(name: &str) -> bool {
 }
 
 fn is_dns_label(label: &str) -> bool {
-    knarr_schema::formats::dns1123_label(&label.to_ascii_lowercase()).is_empty()
+    knarr_schema::formats::validate_dns1123_label(&label.to_ascii_lowercase()).is_empty()
 }
 
 /// Checks a PodSpec: either all containers are host processes, in the host's network, or none is.

@@ -7,7 +7,7 @@ use knarr_value::Value;
 
 use super::checks::violations;
 use super::policy::Level;
-use super::{PodSecurity, describe_violations, needs_check, pod_of};
+use super::{PodSecurity, describe_violations, needs_check, pod_or_template};
 
 impl PodSecurity {
     /// Returns the audit annotations, without the prefix of their keys.
@@ -20,7 +20,7 @@ impl PodSecurity {
         let is_pod = request.resource == "pods";
         let is_checked = if is_pod { request.subresource != "status" } else { request.subresource.is_empty() };
         let namespace = find_object(reads, "namespaces", request.namespace).filter(|_| is_checked);
-        let (Some(namespace), Some(pod)) = (namespace, pod_of(request, object)) else { return Vec::new() };
+        let (Some(namespace), Some(pod)) = (namespace, pod_or_template(request, object)) else { return Vec::new() };
         let exemption = self.exemption(request, pod);
         if let Some(reason @ ("namespace" | "user")) = exemption {
             return vec![("exempt", reason.to_owned())];

@@ -21,12 +21,12 @@ pub struct Violation {
 
 /// A pod, or a template for pods.
 #[derive(Clone, Copy)]
-pub struct Subject<'v> {
+pub struct PodUnderCheck<'v> {
     annotations: &'v Value,
     spec: &'v Value,
 }
 
-type CheckFn = fn(Subject<'_>, u32) -> Option<Violation>;
+type CheckFn = fn(PodUnderCheck<'_>, u32) -> Option<Violation>;
 
 struct Check {
     name: &'static str,
@@ -70,14 +70,14 @@ const CHECKS: &[Check] = &[
 pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violation> {
     let version = version.unwrap_or(NEWEST_MINOR).min(NEWEST_MINOR);
     let annotations = pod.path(&["metadata", "annotations"]).unwrap_or(&NULL);
-    let subject = Subject { annotations, spec: pod.get("spec").unwrap_or(&NULL) };
+    let subject = PodUnderCheck { annotations, spec: pod.get("spec").unwrap_or(&NULL) };
     let holds = |check: &&Check| check.level <= level && check.since <= version;
     let replaced: Vec<&str> = CHECKS.iter().filter(holds).map(|check| check.replaces).collect();
     let checks = CHECKS.iter().filter(holds).filter(|check| !replaced.contains(&check.name));
     checks.filter_map(|check| (check.run)(subject, version)).collect()
 }
 
-impl<'v> Subject<'v> {
+impl<'v> PodUnderCheck<'v> {
     /// All containers, in the order init, regular, ephemeral.
     fn containers(self) -> impl Iterator<Item = &'v Value> {
         ["initContainers", "containers", "ephemeralContainers"]
@@ -122,7 +122,7 @@ fn new_violation(reason: &str, detail: String) -> Option<Violation> {
     Some(Violation { reason: reason.to_owned(), detail })
 }
 
-fn check_app_armor(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const CONTAINER: &str = "container.apparmor.security.beta.kubernetes.io/";
     let profile = |holder: &Value| {
         security_field(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned)
@@ -160,7 +160,7 @@ fn added_capabilities(container: &Value) -> impl Iterator<Item = &str> {
     list(security_field(container, "capabilities"), "add").iter().filter_map(Value::as_str)
 }
 
-fn describe_forbidden_capabilities(pod: Subject<'_>, allowed: &[&str]) -> Option<String> {
+fn describe_forbidden_capabilities(pod: PodUnderCheck<'_>, allowed: &[&str]) -> Option<String> {
     let bad = |name: &&str| !allowed.contains(name);
     let names = pod.containers_where(|container| added_capabilities(container).any(|name| bad(&name)));
     let capabilities: BTreeSet<&str> = pod.containers().flat_map(added_capabilities).filter(bad).collect();
@@ -171,7 +171,7 @@ fn describe_forbidden_capabilities(pod: Subject<'_>, allowed: &[&str]) -> Option
     (!names.is_empty()).then(detail)
 }
 
-fn check_capabilities(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_capabilities(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const ALLOWED: &[&str] = &[
         "AUDIT_WRITE",
         "CHOWN",
@@ -190,7 +190,7 @@ fn check_capabilities(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("non-default capabilities", describe_forbidden_capabilities(pod, ALLOWED)?)
 }
 
-fn check_host_namespaces(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_host_namespaces(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let shared: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
         .into_iter()
         .filter(|field| pod.spec.get(field).and_then(Value::as_bool) == Some(true))
@@ -199,7 +199,7 @@ fn check_host_namespaces(pod: Subject<'_>, _: u32) -> Option<Violation> {
     if shared.is_empty() { None } else { new_violation("host namespaces", shared.join(", ")) }
 }
 
-fn check_host_paths(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_host_paths(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let volumes = list(pod.spec, "volumes").iter().filter(|volume| volume.get("hostPath").is_some());
     let names: Vec<&str> = volumes.map(|volume| text(volume, "name")).collect();
     if names.is_empty() {
@@ -208,7 +208,7 @@ fn check_host_paths(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("hostPath volumes", format!("{} {}", pluralize("volume", "volumes", names.len()), join_quoted(names)))
 }
 
-fn check_host_ports(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_host_ports(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     fn used_ports(container: &Value) -> impl Iterator<Item = i64> {
         let ports = list(container, "ports").iter();
         ports.filter_map(|port| port.get("hostPort").and_then(Value::as_i64)).filter(|port| *port != 0)
@@ -223,7 +223,7 @@ fn check_host_ports(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("hostPort", format!("{} {verb} {noun} {ports}", describe_containers(&names)))
 }
 
-fn check_probe_hosts(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_probe_hosts(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const HANDLERS: [&[&str]; 5] = [
         &["livenessProbe"],
         &["readinessProbe"],
@@ -251,7 +251,7 @@ fn check_probe_hosts(pod: Subject<'_>, _: u32) -> Option<Violation> {
     )
 }
 
-fn check_privileged(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_privileged(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let names = pod.containers_where(|container| security_field(container, "privileged").as_bool() == Some(true));
     if names.is_empty() {
         return None;
@@ -259,7 +259,7 @@ fn check_privileged(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("privileged", format!("{} must not set securityContext.privileged=true", describe_containers(&names)))
 }
 
-fn check_proc_mount(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_proc_mount(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     fn forbidden_value(container: &Value) -> Option<&str> {
         security_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
     }
@@ -273,7 +273,7 @@ fn check_proc_mount(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("procMount", detail)
 }
 
-fn check_se_linux(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     let allowed = |kind: &str| {
         matches!(kind, "" | "container_t" | "container_init_t" | "container_kvm_t")
             || (kind == "container_engine_t" && version >= 31)
@@ -300,7 +300,7 @@ fn check_se_linux(pod: Subject<'_>, version: u32) -> Option<Violation> {
     new_violation("seLinuxOptions", format!("{by} set forbidden securityContext.seLinuxOptions: {data}"))
 }
 
-fn profile(holder: &Value) -> Option<&str> {
+fn seccomp_profile_type(holder: &Value) -> Option<&str> {
     let profile = Some(security_field(holder, "seccompProfile")).filter(|profile| !profile.is_null())?;
     Some(text(profile, "type"))
 }
@@ -310,9 +310,9 @@ fn is_confined(profile: &str) -> bool {
 }
 
 /// Reports the pod or containers that set an unconfined seccomp profile.
-fn check_unconfined(pod: Subject<'_>) -> Option<Violation> {
+fn check_unconfined(pod: PodUnderCheck<'_>) -> Option<Violation> {
     fn forbidden_value(holder: &Value) -> Option<&str> {
-        profile(holder).filter(|kind| !is_confined(kind))
+        seccomp_profile_type(holder).filter(|kind| !is_confined(kind))
     }
     let names = pod.containers_where(|container| forbidden_value(container).is_some());
     let by = describe_setters(forbidden_value(pod.spec).is_some(), &names);
@@ -326,7 +326,7 @@ fn check_unconfined(pod: Subject<'_>) -> Option<Violation> {
     )
 }
 
-fn check_seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_seccomp(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     if version >= 19 {
         return check_unconfined(pod);
     }
@@ -349,7 +349,7 @@ fn check_seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
     new_violation("seccompProfile", format!("forbidden {noun} {}", bad.into_iter().collect::<Vec<_>>().join(", ")))
 }
 
-fn check_sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_sysctls(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     /// The allowed sysctls, each with the first minor version that allows it.
     const ALLOWED: &[(&str, u32)] = &[
         ("kernel.shm_rmid_forced", 0),
@@ -371,7 +371,7 @@ fn check_sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
     if bad.is_empty() { None } else { new_violation("forbidden sysctls", bad.join(", ")) }
 }
 
-fn check_windows_host_process(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let is_set = |holder: &Value| {
         security_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
     };
@@ -382,7 +382,7 @@ fn check_windows_host_process(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("hostProcess", format!("{by} must not set securityContext.windowsOptions.hostProcess=true"))
 }
 
-fn check_privilege_escalation(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_privilege_escalation(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     let names = pod
         .containers_where(|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
     if names.is_empty() || (version >= 25 && pod.on_windows()) {
@@ -392,7 +392,7 @@ fn check_privilege_escalation(pod: Subject<'_>, version: u32) -> Option<Violatio
     new_violation("allowPrivilegeEscalation != false", detail)
 }
 
-fn check_capabilities_dropped(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_capabilities_dropped(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     if version >= 25 && pod.on_windows() {
         return None;
     }
@@ -407,7 +407,7 @@ fn check_capabilities_dropped(pod: Subject<'_>, version: u32) -> Option<Violatio
     if details.is_empty() { None } else { new_violation("unrestricted capabilities", details.join("; ")) }
 }
 
-fn check_volumes(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const ALLOWED: &[&str] = &[
         "configMap",
         "csi",
@@ -437,7 +437,7 @@ fn check_volumes(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation("restricted volume types", format!("{volumes} {names} {verb} {noun} {}", join_quoted(kinds)))
 }
 
-fn check_run_as_non_root(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
     let says = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
     let by = describe_setters(
@@ -454,21 +454,21 @@ fn check_run_as_non_root(pod: Subject<'_>, _: u32) -> Option<Violation> {
     new_violation(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", describe_containers(&silent)))
 }
 
-fn check_run_as_user(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_run_as_user(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let is_root = |holder: &Value| security_field(holder, "runAsUser").as_i64() == Some(0);
     let by = describe_setters(is_root(pod.spec), &pod.containers_where(is_root));
     if by.is_empty() { None } else { new_violation("runAsUser=0", format!("{by} must not set runAsUser=0")) }
 }
 
-fn check_seccomp_set(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     if version >= 25 && pod.on_windows() {
         return None;
     }
     if let Some(violation) = check_unconfined(pod) {
         return Some(violation);
     }
-    let silent = pod.containers_where(|container| profile(container).is_none());
-    if silent.is_empty() || profile(pod.spec).is_some() {
+    let silent = pod.containers_where(|container| seccomp_profile_type(container).is_none());
+    if silent.is_empty() || seccomp_profile_type(pod.spec).is_some() {
         return None;
     }
     let detail = format!(

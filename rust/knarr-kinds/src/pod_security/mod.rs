@@ -95,7 +95,7 @@ impl PodSecurity {
 }
 
 /// The pod in a request, or its template for pods.
-fn pod_of<'v>(request: &AdmissionRequest<'_>, object: &'v Value) -> Option<&'v Value> {
+fn pod_or_template<'v>(request: &AdmissionRequest<'_>, object: &'v Value) -> Option<&'v Value> {
     let template = match request.resource {
         "pods" => Some(object),
         "podtemplates" => object.get("template"),
@@ -188,7 +188,7 @@ impl Plugin for PodSecurity {
             return self.namespace_warnings(request.old, object, reads);
         }
         let namespace = find_object(reads, "namespaces", request.namespace);
-        let (Some(namespace), Some(pod)) = (namespace, pod_of(request, object)) else { return Vec::new() };
+        let (Some(namespace), Some(pod)) = (namespace, pod_or_template(request, object)) else { return Vec::new() };
         if self.exemption(request, pod).is_some() {
             return Vec::new();
         }

@@ -261,8 +261,8 @@ impl Plugin for ResourceQuota {
         let is_event = matches!((request.group, request.resource), ("" | "events.k8s.io", "events"));
         let wanted = match pass {
             Pass::Mutate | Pass::Warn => false,
-            Pass::Validate => usage::is_constrained(request, object),
-            Pass::Count => !is_event && usage::may_change(request, object),
+            Pass::Validate => usage::must_specify_resources(request, object),
+            Pass::Count => !is_event && usage::may_change_usage(request, object),
         };
         if wanted {
             reads.push(Read::new("", QUOTAS, request.namespace, ""));
@@ -271,10 +271,10 @@ impl Plugin for ResourceQuota {
 
     /// If a quota limits cpu or memory, each container must specify it.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !usage::is_constrained(request, pod) {
+        if !usage::must_specify_resources(request, pod) {
             return Ok(());
         }
-        for quota in find_objects(reads, QUOTAS).filter(|quota| usage::selects(quota, request, pod)) {
+        for quota in find_objects(reads, QUOTAS).filter(|quota| usage::quota_applies_to(quota, request, pod)) {
             let missing = usage::describe_missing(pod, hard_limits(quota).map(|(name, _)| name.as_str()));
             if !missing.is_empty() {
                 let name = metadata::name(quota);
@@ -285,7 +285,7 @@ impl Plugin for ResourceQuota {
     }
 
     fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
-        counts_of(request, object, reads, || usage::compute(request, object))
+        counts_of(request, object, reads, || usage::compute_usage(request, object))
     }
 
     fn expired_counts(
@@ -335,8 +335,9 @@ fn counts_of(
             && (request.group, request.resource) == ("", QUOTAS)
             && metadata::name(quota) == request.name
     };
-    let quotas: Vec<&Value> =
-        find_objects(reads, QUOTAS).filter(|quota| !goes(quota) && usage::selects(quota, request, object)).collect();
+    let quotas: Vec<&Value> = find_objects(reads, QUOTAS)
+        .filter(|quota| !goes(quota) && usage::quota_applies_to(quota, request, object))
+        .collect();
     if quotas.is_empty() {
         return Vec::new();
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_base::WallTime;
 use knarr_pod::Resources;
 use knarr_pod::qos::class;
-use knarr_pod::resources::{amount, amounts, pod_limits, pod_requests};
+use knarr_pod::resources::{amounts, pod_limits, pod_requests, quantity_to_i64};
 use knarr_schema::admission::{AdmissionRequest, Operation};
 use knarr_schema::rules::{NULL, is_unset};
 use knarr_value::Value;
@@ -23,7 +23,7 @@ const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
 const DEVICE_CLASS_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
 
 /// Whether a write can change what quotas count. Most writes of pods only change their status.
-pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
+pub fn may_change_usage(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     match (request.operation, request.old) {
         (Operation::Create, _) => request.subresource.is_empty(),
         (Operation::Delete, _) => true,
@@ -36,14 +36,14 @@ pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
             }
             "persistentvolumeclaims" if attributes_classes(old) != attributes_classes(object) => true,
             "services" | "persistentvolumeclaims" | "resourceclaims" => {
-                compute(request, old) != compute(request, object)
+                compute_usage(request, old) != compute_usage(request, object)
             }
             _ => false,
         },
     }
 }
 
-pub fn compute(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
+pub fn compute_usage(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
     let mut taken = Usage::new();
     let count = match request.group {
         "" => format!("count/{}", request.resource),
@@ -79,7 +79,7 @@ pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
 }
 
 /// Whether a pod must be checked for the resources that its quotas require: it is new, resized, or changes scope.
-pub fn is_constrained(request: &AdmissionRequest<'_>, object: &Value) -> bool {
+pub fn must_specify_resources(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     (request.group, request.resource) == ("", "pods")
         && match (request.operation, request.subresource) {
             (Operation::Create, "") | (Operation::Update, "resize") => true,
@@ -130,7 +130,7 @@ fn add_service(spec: &Value, taken: &mut Usage) {
 }
 
 fn add_claim(object: &Value, spec: &Value, taken: &mut Usage) {
-    let storage = |place: Option<&Value>| place.map_or(0, |value| amount(value, false));
+    let storage = |place: Option<&Value>| place.map_or(0, |value| quantity_to_i64(value, false));
     let asked = storage(spec.path(&["resources", "requests", "storage"]));
     let size = asked.max(storage(object.path(&["status", "allocatedResources", "storage"])));
     let class = match object.str_at(&["metadata", "annotations", "volume.beta.kubernetes.io/storage-class"]) {
@@ -166,7 +166,7 @@ fn add_devices(spec: &Value, taken: &mut Usage) {
 }
 
 /// Whether a quota applies to an object; one without scopes applies to all.
-pub fn selects(quota: &Value, request: &AdmissionRequest<'_>, object: &Value) -> bool {
+pub fn quota_applies_to(quota: &Value, request: &AdmissionRequest<'_>, object: &Value) -> bool {
     let spec = quota.get("spec").unwrap_or(&NULL);
     let scopes = list(spec, "scopes").iter().filter_map(Value::as_str);
     let expressions = list(spec.get("scopeSelector").unwrap_or(&NULL), "matchExpressions");

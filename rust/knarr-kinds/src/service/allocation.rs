@@ -20,19 +20,19 @@ use crate::network::Network;
 use crate::service_cidr;
 
 /// Number of random attempts before the range is searched from its start.
-const DRAWS: usize = 32;
+const RANDOM_ATTEMPTS: usize = 32;
 /// A namespace may hold at most this multiple of the addresses, or node ports, that remain free.
 const SHARE_FACTOR: usize = 16;
 /// The minimum share of a namespace, which lets it use all of a tiny range.
 const SHARE_MIN: usize = 16;
 const ADDRESS_PREFIX: &str = "clusterips/";
 const PORT_PREFIX: &str = "nodeports/";
-const TAKEN: &str = "provided port is already allocated";
+const PORT_TAKEN_MESSAGE: &str = "provided port is already allocated";
 
 /// Allocates the addresses and ports of Services.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Services {
+pub struct ServiceAllocator {
     #[serde(default = "addresses")]
     service_cidr: Network,
     /// The inclusive range of node ports.
@@ -106,11 +106,11 @@ fn allocated_keys(service: &Value) -> BTreeSet<String> {
     keys
 }
 
-fn refuse(error: FieldError) -> Refusal {
+fn invalid_field_refusal(error: FieldError) -> Refusal {
     Refusal::Invalid(vec![error])
 }
 
-impl Behavior for Services {
+impl Behavior for ServiceAllocator {
     /// Allocates missing values and releases unused ones. Values that an update omits have already been filled in
     /// (`prepare.rs`).
     fn allocate(
@@ -127,13 +127,13 @@ impl Behavior for Services {
         let holder = format!("{}/{}", metadata::text(new, "namespace"), metadata::name(new));
         let mut work = Allocation { of: self, cluster, has: &has, claims: Claims { holder, ..Claims::default() } };
         if service_type(new) != "ExternalName" {
-            work.address(new)?;
+            work.allocate_cluster_ip(new)?;
         }
         if may_have_node_ports(new) {
-            work.ports(new)?;
+            work.allocate_node_ports(new)?;
         }
         if needs_health_check(new) {
-            work.health_check(new)?;
+            work.allocate_health_check_port(new)?;
         }
         work.claims.release = has.difference(&allocated_keys(new)).cloned().collect();
         work.check_shares(metadata::text(new, "namespace"))?;
@@ -147,7 +147,7 @@ impl Behavior for Services {
 
 /// The allocation in progress for one write of a Service.
 struct Allocation<'a> {
-    of: &'a Services,
+    of: &'a ServiceAllocator,
     cluster: &'a dyn Cluster,
     /// The keys that the Service already holds.
     has: &'a BTreeSet<String>,
@@ -170,12 +170,12 @@ impl Allocation<'_> {
             return Ok(());
         }
         let (first, last) = self.of.node_ports;
-        if self.growth(PORT_PREFIX) > 0 && self.exceeds_share(namespace, PORT_PREFIX, (first..=last).count()) {
+        if self.added_key_count(PORT_PREFIX) > 0 && self.exceeds_share(namespace, PORT_PREFIX, (first..=last).count()) {
             return full("nodePort");
         }
-        if self.growth(ADDRESS_PREFIX) > 0 {
-            let ranges = outermost(self.ranges());
-            let size = ranges.iter().map(|range| offsets(*range).2.saturating_sub(2) as usize).sum();
+        if self.added_key_count(ADDRESS_PREFIX) > 0 {
+            let ranges = outermost_ranges(self.ranges());
+            let size = ranges.iter().map(|range| range_layout(*range).2.saturating_sub(2) as usize).sum();
             if !self.looks_half_free(ranges[0]) && self.exceeds_share(namespace, ADDRESS_PREFIX, size) {
                 return full("serviceIP");
             }
@@ -184,14 +184,14 @@ impl Allocation<'_> {
     }
 
     /// How many more keys with this prefix the Service holds after the write.
-    fn growth(&self, prefix: &str) -> usize {
+    fn added_key_count(&self, prefix: &str) -> usize {
         let count = |keys: &BTreeSet<String>| keys.iter().filter(|key| key.starts_with(prefix)).count();
         count(&self.claims.take).saturating_sub(count(&self.claims.release))
     }
 
     fn exceeds_share(&self, namespace: &str, prefix: &str, size: usize) -> bool {
         let allocated = self.cluster.reserved_keys(prefix);
-        let growth = self.growth(prefix);
+        let growth = self.added_key_count(prefix);
         let share = (size.saturating_sub(allocated.len() + growth) * SHARE_FACTOR).max(SHARE_MIN);
         let holders = allocated.iter().filter_map(|value| self.cluster.holder(&format!("{prefix}{value}")));
         let own = holders.filter(|holder| holder.split('/').next() == Some(namespace));
@@ -201,13 +201,13 @@ impl Allocation<'_> {
     /// Estimates by sampling whether half of a range is free; counting for each new Service would take quadratic time.
     /// A range that is full enough for shares to matter passes with a probability below 10^-11.
     fn looks_half_free(&self, range: Network) -> bool {
-        let (base, _, size) = offsets(range);
+        let (base, _, size) = range_layout(range);
         let span = u64::from(size.saturating_sub(2).max(1));
-        let samples = (0..DRAWS).map(|_| Ipv4Addr::from(base + 1 + (self.cluster.random() % span) as u32));
-        samples.filter(|address| !self.is_taken(&ip_key(*address))).nth(DRAWS / 2).is_some()
+        let samples = (0..RANDOM_ATTEMPTS).map(|_| Ipv4Addr::from(base + 1 + (self.cluster.random() % span) as u32));
+        samples.filter(|address| !self.is_taken(&ip_key(*address))).nth(RANDOM_ATTEMPTS / 2).is_some()
     }
 
-    fn address(&mut self, service: &mut Value) -> Result<(), Refusal> {
+    fn allocate_cluster_ip(&mut self, service: &mut Value) -> Result<(), Refusal> {
         let asked = service.str_at(&["spec", "clusterIP"]).to_owned();
         if asked.is_empty() && service.path(&["spec", "clusterIPs"]).is_some_and(|all| !all.is_empty()) {
             return Ok(()); // validation rejects it later
@@ -220,7 +220,7 @@ impl Allocation<'_> {
         let given = if asked == "None" {
             asked
         } else if asked.is_empty() {
-            let address = self.free_address()?;
+            let address = self.find_free_address()?;
             self.claims.take.insert(ip_key(address));
             address.to_string()
         } else {
@@ -235,7 +235,11 @@ impl Allocation<'_> {
                 };
                 if let Some(why) = why {
                     let detail = format!("failed to allocate IP {asked}: {why}");
-                    return Err(refuse(FieldError::invalid("spec.clusterIPs", value!([(asked.as_str())]), detail)));
+                    return Err(invalid_field_refusal(FieldError::invalid(
+                        "spec.clusterIPs",
+                        value!([(asked.as_str())]),
+                        detail,
+                    )));
                 }
                 self.claims.take.insert(key);
             }
@@ -267,23 +271,23 @@ impl Allocation<'_> {
         [self.of.service_cidr].into_iter().chain(others).collect()
     }
 
-    fn free_address(&self) -> Result<Ipv4Addr, Refusal> {
-        let found = self.ranges().into_iter().find_map(|range| self.free_address_of(range));
+    fn find_free_address(&self) -> Result<Ipv4Addr, Refusal> {
+        let found = self.ranges().into_iter().find_map(|range| self.find_free_address_in(range));
         found.ok_or_else(|| Refusal::Failed("failed to allocate a serviceIP: range is full".to_owned()))
     }
 
-    fn free_address_of(&self, network: Network) -> Option<Ipv4Addr> {
-        let (base, reserved, size) = offsets(network);
+    fn find_free_address_in(&self, network: Network) -> Option<Ipv4Addr> {
+        let (base, reserved, size) = range_layout(network);
         let free = |offset: u32| {
             let address = Ipv4Addr::from(base + offset);
             (!self.is_taken(&ip_key(address))).then_some(address)
         };
         let span = u64::from(size - 1 - reserved).max(1);
-        let mut draws = (0..DRAWS).map(|_| reserved + (self.cluster.random() % span) as u32);
+        let mut draws = (0..RANDOM_ATTEMPTS).map(|_| reserved + (self.cluster.random() % span) as u32);
         draws.find_map(&free).or_else(|| (reserved..size - 1).chain(1..reserved).find_map(&free))
     }
 
-    fn ports(&mut self, service: &mut Value) -> Result<(), Refusal> {
+    fn allocate_node_ports(&mut self, service: &mut Value) -> Result<(), Refusal> {
         let mut errors = Vec::new();
         let mut listed: Vec<Value> = ports(service).to_vec();
         for (index, port) in listed.iter().enumerate() {
@@ -293,10 +297,10 @@ impl Allocation<'_> {
                 continue;
             }
             let path = format!("spec.ports[{index}].nodePort");
-            if let Some(why) = self.out_of_range(asked) {
+            if let Some(why) = self.port_range_error(asked) {
                 errors.push(FieldError::invalid(path, asked, why));
             } else if self.is_taken(&key) {
-                errors.push(FieldError::invalid(path, asked, TAKEN));
+                errors.push(FieldError::invalid(path, asked, PORT_TAKEN_MESSAGE));
             } else {
                 self.claims.take.insert(key);
             }
@@ -322,7 +326,7 @@ impl Allocation<'_> {
             let by_protocol = by_number.entry(number(port)).or_default();
             let shared = by_protocol.iter().find(|(other, _)| **other != protocol(port));
             let assigned = shared.map_or_else(
-                || self.preferred_or_free_port(number(port).filter(|_| listens_on_nodes)),
+                || self.reserve_preferred_or_free_port(number(port).filter(|_| listens_on_nodes)),
                 |(_, shared)| Ok(*shared),
             )?;
             by_protocol.entry(protocol(port)).or_insert(assigned);
@@ -334,20 +338,21 @@ impl Allocation<'_> {
         Ok(())
     }
 
-    fn out_of_range(&self, port: i64) -> Option<String> {
+    fn port_range_error(&self, port: i64) -> Option<String> {
         let (first, last) = self.of.node_ports;
         (port < i64::from(first) || port > i64::from(last))
             .then(|| format!("provided port is not in the valid range. The range of valid ports is {first}-{last}"))
     }
 
-    fn health_check(&mut self, service: &mut Value) -> Result<(), Refusal> {
+    fn allocate_health_check_port(&mut self, service: &mut Value) -> Result<(), Refusal> {
         let asked = health_check(service);
         let key = port_key(asked);
         if asked == 0 {
-            let port = self.free_port()?;
+            let port = self.reserve_free_port()?;
             service.set_path(&["spec", "healthCheckNodePort"], port);
         } else if !self.has.contains(&key) {
-            let why = self.out_of_range(asked).or_else(|| self.is_taken(&key).then(|| TAKEN.to_owned()));
+            let why =
+                self.port_range_error(asked).or_else(|| self.is_taken(&key).then(|| PORT_TAKEN_MESSAGE.to_owned()));
             if let Some(why) = why {
                 let message = format!("failed to allocate requested HealthCheck NodePort {asked}: {why}");
                 return Err(Refusal::Failed(message));
@@ -357,20 +362,20 @@ impl Allocation<'_> {
         Ok(())
     }
 
-    fn preferred_or_free_port(&mut self, preferred: Option<i64>) -> Result<i64, Refusal> {
-        let is_free = |port: &i64| self.out_of_range(*port).is_none() && !self.is_taken(&port_key(*port));
-        let Some(port) = preferred.filter(is_free) else { return self.free_port() };
+    fn reserve_preferred_or_free_port(&mut self, preferred: Option<i64>) -> Result<i64, Refusal> {
+        let is_free = |port: &i64| self.port_range_error(*port).is_none() && !self.is_taken(&port_key(*port));
+        let Some(port) = preferred.filter(is_free) else { return self.reserve_free_port() };
         self.claims.take.insert(port_key(port));
         Ok(port)
     }
 
-    fn free_port(&mut self) -> Result<i64, Refusal> {
+    fn reserve_free_port(&mut self) -> Result<i64, Refusal> {
         let (first, last) = (i64::from(self.of.node_ports.0), i64::from(self.of.node_ports.1));
         let size = last - first + 1;
         let reserved = (size / 32).clamp(16, 128).min(size / 2);
         let span = (size - reserved).max(1) as u64;
         let free = |port: &i64| !self.is_taken(&port_key(*port));
-        let mut draws = (0..DRAWS).map(|_| first + reserved + (self.cluster.random() % span) as i64);
+        let mut draws = (0..RANDOM_ATTEMPTS).map(|_| first + reserved + (self.cluster.random() % span) as i64);
         let found = draws.find(free).or_else(|| (first + reserved..=last).chain(first..first + reserved).find(free));
         let port = found.ok_or_else(|| Refusal::Failed("failed to allocate a nodePort: range is full".to_owned()))?;
         self.claims.take.insert(port_key(port));
@@ -400,7 +405,7 @@ fn require_single_stack(service: &Value) -> Result<(), Refusal> {
 }
 
 /// Returns a range's base address, the first offset for random allocation, and its size.
-fn offsets(Network { address, prefix }: Network) -> (u32, u32, u32) {
+fn range_layout(Network { address, prefix }: Network) -> (u32, u32, u32) {
     let size = 1u32.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(u32::MAX);
     let base = u32::from(address) & !(size.wrapping_sub(1));
     // The lower part is reserved for users who choose the address themselves (min(max(16, size / 16), 256)).
@@ -409,15 +414,15 @@ fn offsets(Network { address, prefix }: Network) -> (u32, u32, u32) {
 }
 
 /// Returns the ranges that no other one contains, the largest first.
-fn outermost(mut ranges: Vec<Network>) -> Vec<Network> {
-    ranges.sort_by_key(|range| (offsets(*range).0, range.prefix));
-    ranges.dedup_by(|inner, outer| offsets(*inner).0 - offsets(*outer).0 < offsets(*outer).2);
+fn outermost_ranges(mut ranges: Vec<Network>) -> Vec<Network> {
+    ranges.sort_by_key(|range| (range_layout(*range).0, range.prefix));
+    ranges.dedup_by(|inner, outer| range_layout(*inner).0 - range_layout(*outer).0 < range_layout(*outer).2);
     ranges.sort_by_key(|range| range.prefix);
     ranges
 }
 
 fn in_range(network: Network, address: Ipv4Addr) -> bool {
-    let (base, _, size) = offsets(network);
+    let (base, _, size) = range_layout(network);
     // A Service gets neither the network's own address nor its broadcast address.
     u32::from(address).checked_sub(base).is_some_and(|offset| offset > 0 && offset < size - 1)
 }

@@ -6,13 +6,13 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Deny {}
+pub struct DenyExternalIps {}
 
 fn external_ips(service: &Value) -> &[Value] {
     service.path(&["spec", "externalIPs"]).and_then(Value::as_list).unwrap_or_default()
 }
 
-impl Plugin for Deny {
+impl Plugin for DenyExternalIps {
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, _reads: Reads<'_>) -> Result<(), Denial> {
         if request.operation == Operation::Delete || !request.subresource.is_empty() {
             return Ok(());

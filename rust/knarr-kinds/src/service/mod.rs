@@ -17,33 +17,33 @@ pub use allocation::ip_key;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("serviceAddresses", Rule::Plain(rules::addresses)),
-        ("serviceAddressesUpdate", Rule::Plain(rules::update)),
-        ("serviceStatus", Rule::Plain(rules::status)),
-        ("externalName", Rule::Plain(rules::external_name)),
-        ("servicePortTwice", Rule::Plain(rules::port_twice)),
-        ("sourceRanges", Rule::Plain(rules::source_ranges)),
-        ("sourceRangeList", Rule::Plain(rules::source_range_list)),
+        ("serviceAddresses", Rule::Plain(rules::validate_addresses)),
+        ("serviceAddressesUpdate", Rule::Plain(rules::validate_update)),
+        ("serviceStatus", Rule::Plain(rules::validate_status)),
+        ("externalName", Rule::Plain(rules::validate_external_name)),
+        ("servicePortTwice", Rule::Plain(rules::validate_unique_ports)),
+        ("sourceRanges", Rule::Plain(rules::validate_source_ranges)),
+        ("sourceRangeList", Rule::Plain(rules::validate_source_ranges_annotation)),
         ("ipWarnings", Rule::Plain(crate::addresses::warn_about_ip_field)),
-        ("serviceWarnings", Rule::Plain(rules::warnings)),
+        ("serviceWarnings", Rule::Plain(rules::collect_warnings)),
     ],
-    steps: &[("serviceType", prepare::changed_type), ("serviceClusterIPs", prepare::cluster_ips)],
+    steps: &[("serviceType", prepare::drop_old_type_fields), ("serviceClusterIPs", prepare::sync_cluster_ips)],
     cells: &[
-        ("service.clusterIP", service_cluster_ip),
-        ("service.externalIP", service_external_ip),
-        ("service.ports", service_ports),
+        ("service.clusterIP", cluster_ip_cell),
+        ("service.externalIP", external_ip_cell),
+        ("service.ports", ports_cell),
     ],
-    plugins: &[("DenyServiceExternalIPs", crate::build_plugin::<external_ips::Deny>)],
-    behaviors: &[("service", build_behavior::<allocation::Services>)],
+    plugins: &[("DenyServiceExternalIPs", crate::build_plugin::<external_ips::DenyExternalIps>)],
+    behaviors: &[("service", build_behavior::<allocation::ServiceAllocator>)],
     ..Natives::NONE
 };
 
-fn service_cluster_ip(row: &Row<'_>) -> Value {
+fn cluster_ip_cell(row: &Row<'_>) -> Value {
     let first = list(row.object, &["spec", "clusterIPs"]).first().and_then(Value::as_str);
     first.unwrap_or("<none>").into()
 }
 
-fn service_external_ip(row: &Row<'_>) -> Value {
+fn external_ip_cell(row: &Row<'_>) -> Value {
     let given: Vec<&str> = list(row.object, &["spec", "externalIPs"]).iter().filter_map(Value::as_str).collect();
     match row.object.str_at(&["spec", "type"]) {
         "ClusterIP" | "NodePort" => none_if_empty(given.join(",")),
@@ -63,7 +63,7 @@ fn service_external_ip(row: &Row<'_>) -> Value {
     }
 }
 
-fn service_ports(row: &Row<'_>) -> Value {
+fn ports_cell(row: &Row<'_>) -> Value {
     let shown = |port: &Value| {
         let (number_, protocol) = (number(port, &["port"]), port.str_at(&["protocol"]));
         match number(port, &["nodePort"]) {

@@ -19,16 +19,16 @@ fn is_load_balancer(service: &Value) -> bool {
     service.str_at(&["spec", "type"]) == "LoadBalancer"
 }
 
-fn is_external(service: &Value) -> bool {
-    may_have_node_ports(service) || (has_cluster_ip(service) && !is_unset(field(service, "externalIPs")))
+fn is_externally_accessible(service: &Value) -> bool {
+    may_have_node_ports(service) || (has_cluster_ip(service) && !is_unset(spec_field(service, "externalIPs")))
 }
 
-fn field<'v>(service: &'v Value, name: &str) -> &'v Value {
+fn spec_field<'v>(service: &'v Value, name: &str) -> &'v Value {
     service.path(&["spec", name]).unwrap_or(&NULL)
 }
 
 /// Sets a field of the spec, or removes it if the value is null.
-fn set(service: &mut Value, name: &str, value: Value) {
+fn set_spec_field(service: &mut Value, name: &str, value: Value) {
     set_or_remove(service, &["spec".into(), name.into()], value);
 }
 
@@ -41,7 +41,7 @@ fn ports_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
 }
 
 /// Removes the fields of the old type, unless the client changed them.
-pub fn changed_type(service: &mut Value, old: Option<&Value>) {
+pub fn drop_old_type_fields(service: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     // A group of fields, and a test for whether a Service's type uses them.
     type Dependent = (&'static [&'static str], fn(&Value) -> bool);
@@ -52,11 +52,14 @@ pub fn changed_type(service: &mut Value, old: Option<&Value>) {
         (&["allocateLoadBalancerNodePorts"], is_load_balancer),
         (&["loadBalancerClass"], is_load_balancer),
         (&["healthCheckNodePort"], needs_health_check),
-        (&["externalTrafficPolicy"], is_external),
+        (&["externalTrafficPolicy"], is_externally_accessible),
     ];
     for (names, has) in DEPENDENT {
-        if has(old) && !has(service) && names.iter().all(|name| semantic_eq(field(service, name), field(old, name))) {
-            names.iter().for_each(|name| set(service, name, Value::Null));
+        if has(old)
+            && !has(service)
+            && names.iter().all(|name| semantic_eq(spec_field(service, name), spec_field(old, name)))
+        {
+            names.iter().for_each(|name| set_spec_field(service, name, Value::Null));
         }
     }
     if may_have_node_ports(old) && !may_have_node_ports(service) && node_ports(service).is_subset(&node_ports(old)) {
@@ -68,37 +71,37 @@ pub fn changed_type(service: &mut Value, old: Option<&Value>) {
 }
 
 /// Derives `clusterIPs` from `clusterIP`. On an update, first restores the allocated values that the client omitted.
-pub fn cluster_ips(service: &mut Value, old: Option<&Value>) {
+pub fn sync_cluster_ips(service: &mut Value, old: Option<&Value>) {
     if let Some(old) = old {
         keep_allocated(service, old);
     }
     let old = old.unwrap_or(&NULL);
-    let address = field(service, "clusterIP").clone();
-    if address == *field(old, "clusterIP") {
-        if is_unset(field(service, "clusterIPs")) {
-            set(service, "clusterIPs", field(old, "clusterIPs").clone());
+    let address = spec_field(service, "clusterIP").clone();
+    if address == *spec_field(old, "clusterIP") {
+        if is_unset(spec_field(service, "clusterIPs")) {
+            set_spec_field(service, "clusterIPs", spec_field(old, "clusterIPs").clone());
         }
-    } else if semantic_eq(field(service, "clusterIPs"), field(old, "clusterIPs")) {
-        set(service, "clusterIPs", if address.is_null() { address } else { Value::List(vec![address]) });
+    } else if semantic_eq(spec_field(service, "clusterIPs"), spec_field(old, "clusterIPs")) {
+        set_spec_field(service, "clusterIPs", if address.is_null() { address } else { Value::List(vec![address]) });
     }
 }
 
 fn keep_allocated(service: &mut Value, old: &Value) {
     let keep = |service: &mut Value, name: &str| {
-        if is_unset(field(service, name)) {
-            set(service, name, field(old, name).clone());
+        if is_unset(spec_field(service, name)) {
+            set_spec_field(service, name, spec_field(old, name).clone());
         }
     };
     if has_cluster_ip(old) && has_cluster_ip(service) {
         ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"].into_iter().for_each(|name| keep(service, name));
         // Drop the second IP family when the policy changes to SingleStack.
-        let families = field(service, "ipFamilies");
-        if field(service, "ipFamilyPolicy").as_str() == Some("SingleStack")
-            && families == field(old, "ipFamilies")
+        let families = spec_field(service, "ipFamilies");
+        if spec_field(service, "ipFamilyPolicy").as_str() == Some("SingleStack")
+            && families == spec_field(old, "ipFamilies")
             && let Some([first, _, ..]) = families.as_list()
         {
             let first = Value::List(vec![first.clone()]);
-            set(service, "ipFamilies", first);
+            set_spec_field(service, "ipFamilies", first);
         }
     }
     if needs_node_ports(old) && needs_node_ports(service) {

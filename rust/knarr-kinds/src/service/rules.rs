@@ -9,7 +9,7 @@ use knarr_value::Value;
 
 use crate::text;
 
-fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
+fn string_list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     let list = value.get(field).and_then(Value::as_list).unwrap_or(&[]);
     list.iter().map(|v| v.as_str().unwrap_or("")).collect()
 }
@@ -19,12 +19,12 @@ fn is_headless(ips: &[&str]) -> bool {
 }
 
 /// Validates the addresses and IP families in `spec`.
-pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.value;
     if text(spec, "type") == "ExternalName" {
         return;
     }
-    let (ips, families) = (texts(spec, "clusterIPs"), texts(spec, "ipFamilies"));
+    let (ips, families) = (string_list(spec, "clusterIPs"), string_list(spec, "ipFamilies"));
     let shown = spec.get("clusterIPs").cloned().unwrap_or_default();
     let list = scope.path.field("clusterIPs");
     let single = text(spec, "clusterIP");
@@ -56,7 +56,7 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     {
         errors.push(FieldError::not_supported(scope.path.child("ipFamilyPolicy"), policy, &policies));
     }
-    let known = texts(scope.old.unwrap_or(&NULL), "clusterIPs");
+    let known = string_list(scope.old.unwrap_or(&NULL), "clusterIPs");
     let mut bad = false;
     for (index, ip) in ips.iter().enumerate() {
         if index == 0 && *ip == "None" {
@@ -70,7 +70,7 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             bad = true;
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
-        } else if !known.contains(ip) && !crate::addresses::is_standard(ip) {
+        } else if !known.contains(ip) && !crate::addresses::is_unambiguous_ip(ip) {
             // Kubernetes only warns here. Reject the address: it would bypass the allocator, so Services could share
             // it.
             let detail = "must not have leading 0s, or be an IPv4-mapped IPv6 address";
@@ -104,18 +104,25 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates an update of `spec`. Only the secondary address and IP family may be added or removed.
-pub fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value, scope.old.unwrap_or(&NULL));
     if text(new, "type") == "ExternalName" || text(old, "type") == "ExternalName" {
         return;
     }
-    let (new_ips, old_ips) = (texts(new, "clusterIPs"), texts(old, "clusterIPs"));
+    let (new_ips, old_ips) = (string_list(new, "clusterIPs"), string_list(old, "clusterIPs"));
     let was_headless = is_headless(&old_ips);
     if !(was_headless && is_headless(&new_ips)) {
         check_unchanged(scope, "clusterIPs", &new_ips, &old_ips, "clusterIP", errors);
     }
     if was_headless == is_headless(&new_ips) && !was_headless {
-        check_unchanged(scope, "ipFamilies", &texts(new, "ipFamilies"), &texts(old, "ipFamilies"), "ipFamily", errors);
+        check_unchanged(
+            scope,
+            "ipFamilies",
+            &string_list(new, "ipFamilies"),
+            &string_list(old, "ipFamilies"),
+            "ipFamily",
+            errors,
+        );
     }
     let class = |spec: &Value| spec.get("loadBalancerClass").cloned().unwrap_or_default();
     let balanced = text(new, "type") == "LoadBalancer" && text(old, "type") == "LoadBalancer";
@@ -130,7 +137,7 @@ pub fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates the load balancer addresses in a Service's status, like Kubernetes' ValidateLoadBalancerStatus.
-pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let points = scope.value.path(&["status", "loadBalancer", "ingress"]).and_then(Value::as_list).unwrap_or(&[]);
     let status = scope.path.field("status");
     let balancer = status.field("loadBalancer");
@@ -155,7 +162,7 @@ pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if host.is_empty() {
             continue;
         }
-        for message in formats::dns1123_subdomain(host) {
+        for message in formats::validate_dns1123_subdomain(host) {
             errors.push(FieldError::invalid(place.child("hostname"), host, message));
         }
         if formats::parse_ip_sloppy(host).is_some() {
@@ -198,16 +205,16 @@ fn check_unchanged(
 }
 
 /// Checks that `externalName` is a DNS name, with an optional trailing dot.
-pub fn external_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_external_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     let name = name.strip_suffix('.').unwrap_or(name);
-    for message in formats::dns1123_subdomain(name) {
+    for message in formats::validate_dns1123_subdomain(name) {
         errors.push(FieldError::invalid(scope.path.text(), name, message));
     }
 }
 
 /// Rejects ports with the same protocol and number. The error prints Go's internal struct with only these fields set.
-pub fn port_twice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_unique_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ports = scope.value.as_list().unwrap_or(&[]);
     let key =
         |port: &Value| (text(port, "protocol").to_string(), port.get("port").and_then(Value::as_i64).unwrap_or(0));
@@ -229,9 +236,9 @@ pub fn port_twice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates `loadBalancerSourceRanges`, ignoring surrounding spaces. Kubernetes capitalizes the field in errors.
-pub fn source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("LoadBalancerSourceRanges");
-    for (index, range) in texts(scope.value, "loadBalancerSourceRanges").iter().enumerate() {
+    for (index, range) in string_list(scope.value, "loadBalancerSourceRanges").iter().enumerate() {
         let range = range.trim();
         for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
             errors.push(FieldError::invalid(path.index(index).text(), range, message));
@@ -240,7 +247,7 @@ pub fn source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates the comma-separated ranges in the legacy annotation for `loadBalancerSourceRanges`.
-pub fn source_range_list(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_source_ranges_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.as_str().unwrap_or("").trim();
     for range in ranges.split(',').map(str::trim).filter(|_| !ranges.is_empty()) {
         for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
@@ -250,7 +257,7 @@ pub fn source_range_list(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Warns about deprecated or ignored settings of a Service. Source: kubernetes `pkg/api/service/warnings.go`.
-pub fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     let spec = scope.get("spec");
     let external = spec.get("externalIPs").is_some_and(|list| !is_unset(list));

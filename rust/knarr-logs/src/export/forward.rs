@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::{NumberedLine, as_utf8, metadata};
+use super::{NumberedLine, as_utf8, kubernetes_fields};
 use crate::line::{NANOS_PER_SECOND, Source};
 
 const TRUE: u8 = 0xc3;
@@ -11,7 +11,7 @@ const TRUE: u8 = 0xc3;
 const EVENT_TIME: [u8; 2] = [0xd7, 0];
 
 pub(super) fn encode<'a>(tag: &str, id: &str, lines: impl ExactSizeIterator<Item = NumberedLine<'a>>) -> Vec<u8> {
-    let (mut out, mut sources) = (Writer::default(), HashMap::new());
+    let (mut out, mut sources) = (MessagePackWriter::default(), HashMap::new());
     out.array(3).text(tag).array(lines.len());
     for (source, _, line) in lines {
         let seconds = u32::try_from(line.time.max(0) / NANOS_PER_SECOND).unwrap_or(u32::MAX);
@@ -21,7 +21,8 @@ pub(super) fn encode<'a>(tag: &str, id: &str, lines: impl ExactSizeIterator<Item
         let is_own = !source.component.is_empty();
         out.map(3 + usize::from(is_own) + usize::from(base64.is_some()) + usize::from(line.truncated));
         out.text("log").text(&text).text("stream").text(line.stream.name());
-        out.text("kubernetes").bytes(sources.entry(Arc::as_ptr(source)).or_insert_with(|| kubernetes(source)));
+        out.text("kubernetes")
+            .bytes(sources.entry(Arc::as_ptr(source)).or_insert_with(|| encode_kubernetes_metadata(source)));
         if is_own {
             out.text("knarr.component").text(&source.component);
         }
@@ -36,10 +37,10 @@ pub(super) fn encode<'a>(tag: &str, id: &str, lines: impl ExactSizeIterator<Item
     out.0
 }
 
-fn kubernetes(source: &Source) -> Vec<u8> {
-    let mut out = Writer::default();
-    out.map(metadata(source).count() + usize::from(!source.labels.is_empty()));
-    for (key, value) in metadata(source) {
+fn encode_kubernetes_metadata(source: &Source) -> Vec<u8> {
+    let mut out = MessagePackWriter::default();
+    out.map(kubernetes_fields(source).count() + usize::from(!source.labels.is_empty()));
+    for (key, value) in kubernetes_fields(source) {
         out.text(key).text(value);
     }
     if !source.labels.is_empty() {
@@ -52,9 +53,9 @@ fn kubernetes(source: &Source) -> Vec<u8> {
 }
 
 #[derive(Default)]
-struct Writer(Vec<u8>);
+struct MessagePackWriter(Vec<u8>);
 
-impl Writer {
+impl MessagePackWriter {
     fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.extend_from_slice(bytes);
         self

@@ -73,7 +73,7 @@ impl Export {
             let bytes = self.round_bytes.entry(namespace.clone()).or_default();
             *bytes += entries.iter().map(|entry| entry.bytes).sum::<usize>();
             if *bytes >= ROUND_SHARE_BYTES {
-                self.reader.postpone(namespace);
+                self.reader.defer_namespace(namespace);
             }
         }
         if progress == Progress::CaughtUp && self.round_bytes.drain().any(|(_, bytes)| bytes >= ROUND_SHARE_BYTES) {
@@ -83,7 +83,7 @@ impl Export {
     }
 
     /// The number of lines of each namespace. The batch is grouped by namespace.
-    pub fn namespace_lines(&self) -> Vec<usize> {
+    pub fn namespace_line_counts(&self) -> Vec<usize> {
         self.batch.by_namespace().map(<[Entry]>::len).collect()
     }
 
@@ -95,8 +95,8 @@ impl Export {
         });
         match &self.encoding {
             Encoding::Forward { tag } => Ok(forward::encode(tag, id, lines)),
-            Encoding::Otlp => otlp::encode(lines, otlp::resource, otlp::record),
-            Encoding::VictoriaLogs => otlp::encode(lines, victorialogs::resource, victorialogs::record),
+            Encoding::Otlp => otlp::encode(lines, otlp::to_resource, otlp::to_log_record),
+            Encoding::VictoriaLogs => otlp::encode(lines, victorialogs::to_resource, victorialogs::to_log_record),
         }
     }
 
@@ -157,7 +157,7 @@ impl Sink for Batch {
         let mut is_first = false;
         let source_bytes = *self.source_bytes.entry(Arc::as_ptr(source).addr()).or_insert_with(|| {
             is_first = true;
-            metadata(source).chain(source.labels.iter()).map(|(key, value)| key.len() + value.len() + 4).sum()
+            kubernetes_fields(source).chain(source.labels.iter()).map(|(key, value)| key.len() + value.len() + 4).sum()
         });
         let source_bytes = if is_first || self.repeats_sources { source_bytes } else { 0 };
         let bytes = line.text.len() + LINE_OVERHEAD_BYTES + source_bytes;
@@ -178,7 +178,7 @@ impl Sink for Batch {
 }
 
 /// The non-empty `kubernetes` fields, named as in Fluentd and Fluent Bit. `workload` is knarr's addition.
-fn metadata(source: &Source) -> impl Iterator<Item = (&str, &str)> {
+fn kubernetes_fields(source: &Source) -> impl Iterator<Item = (&str, &str)> {
     let fields = [
         ("host", source.node.as_str()),
         ("namespace_name", &source.namespace),

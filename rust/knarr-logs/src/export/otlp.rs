@@ -8,7 +8,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use super::{NumberedLine, as_utf8, metadata};
+use super::{NumberedLine, as_utf8, kubernetes_fields};
 use crate::line::{Line, Source};
 
 /// VictoriaLogs silently drops a line with over 1,000 fields, or with a field name of over 128 bytes.
@@ -105,7 +105,7 @@ impl KeyValue {
 impl Resource {
     /// Creates a resource with the `kubernetes.*` attributes, and the labels below each prefix.
     pub fn new(source: &Source, label_prefixes: &[&str]) -> Resource {
-        let fields = metadata(source).map(|(key, value)| KeyValue::text(format!("kubernetes.{key}"), value));
+        let fields = kubernetes_fields(source).map(|(key, value)| KeyValue::text(format!("kubernetes.{key}"), value));
         let mut attributes: Vec<_> = fields.collect();
         if !source.component.is_empty() {
             attributes.push(KeyValue::text("knarr.component", &source.component));
@@ -147,7 +147,7 @@ pub(super) fn encode<'a>(
 }
 
 /// Describes a source in OpenTelemetry's semantic conventions.
-pub(super) fn resource(source: &Source) -> Resource {
+pub(super) fn to_resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels", "k8s.pod.label"]);
     let attributes = &mut resource.attributes;
     attributes.push(KeyValue::text("k8s.node.name", &source.node));
@@ -171,7 +171,7 @@ pub(super) fn resource(source: &Source) -> Resource {
     resource
 }
 
-pub(super) fn record(_number: u64, line: Line<'_>) -> LogRecord {
+pub(super) fn to_log_record(_number: u64, line: Line<'_>) -> LogRecord {
     let (text, base64) = as_utf8(line.text);
     LogRecord::new(line, &text, base64, vec![KeyValue::text("log.iostream", line.stream.name())])
 }

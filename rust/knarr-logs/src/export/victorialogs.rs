@@ -29,7 +29,7 @@ const FORMAT: &str = "1";
 /// Text limit for a line that is also sent in base64 (up to 1.4 MiB). VictoriaLogs silently drops rows over 2 MiB.
 const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
 
-pub(super) fn resource(source: &Source) -> Resource {
+pub(super) fn to_resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels"]);
     // All labels again in one field, because VictoriaLogs cannot tell an empty field from a missing one.
     resource.attributes.extend([
@@ -41,7 +41,7 @@ pub(super) fn resource(source: &Source) -> Resource {
     resource
 }
 
-pub(super) fn record(number: u64, line: Line<'_>) -> LogRecord {
+pub(super) fn to_log_record(number: u64, line: Line<'_>) -> LogRecord {
     let (text, base64) = as_utf8(line.text);
     let base64 = base64.or_else(|| may_be_reformatted(&text).then(|| STANDARD.encode(line.text)));
     let end = if base64.is_some() { text.floor_char_boundary(LOSSY_TEXT_BYTES_MAX) } else { text.len() };

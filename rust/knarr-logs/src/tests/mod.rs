@@ -69,7 +69,7 @@ impl Node {
     }
 
     fn collect(&self) {
-        for (path, _) in self.store.logs(|_, _| true) {
+        for (path, _) in self.store.select_logs(|_, _| true) {
             while self.store.collect_turn(&path, ReadMode::Repeatable).unwrap_or(false) {}
         }
     }
@@ -77,7 +77,7 @@ impl Node {
     fn remove(&self, path: &Path) {
         self.store.finish(path).unwrap();
         fs::remove_dir_all(path.parent().unwrap()).unwrap();
-        self.store.forget(path).unwrap();
+        self.store.untrack_removed(path).unwrap();
     }
 
     fn search(&self, query: Query, tail: Option<u64>, limit: Option<u64>, follow: bool) -> Search {

@@ -113,7 +113,7 @@ fn a_namespace_with_many_small_pods_or_large_labels_loses_its_own_lines() {
 
 #[test]
 fn a_namespace_with_too_many_segments_loses_its_oldest() {
-    let excess = flooded(&Labels::default()).store.catalog.lock().excess(u64::MAX, 13);
+    let excess = flooded(&Labels::default()).store.catalog.lock().segments_to_evict(u64::MAX, 13);
     assert_eq!(excess.iter().map(|segment| &segment.source.pod).collect::<Vec<_>>(), ["noisy-0", "noisy-1"]);
 }
 

@@ -14,9 +14,9 @@ const SAMPLE_SECONDS: u64 = 60;
 
 /// The past revisions, for each object lifetime in seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Ages(Mutex<BTreeMap<u64, RevisionSamples>>);
+pub(crate) struct RevisionAges(Mutex<BTreeMap<u64, RevisionSamples>>);
 
-impl Ages {
+impl RevisionAges {
     /// Samples the revision if a sample is due. For each lifetime, returns the newest revision that has expired since
     /// the last call, if any.
     pub fn expired_revisions(

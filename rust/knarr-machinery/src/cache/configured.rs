@@ -12,18 +12,18 @@ const PREFIX: &[u8] = b"admissionregistration.k8s.io/";
 
 /// A compiled configuration, and the value of the change counter that it reflects.
 #[derive(Default)]
-struct Compiled {
+struct CompiledConfig {
     change: u64,
     configured: Arc<AdmissionConfig>,
 }
 
-pub(crate) struct Configurations {
+pub(crate) struct AdmissionConfigCache {
     /// Counts configuration changes. Starts at 1, so that the first request compiles the stored objects.
     change: AtomicU64,
-    compiled: ArcSwap<Compiled>,
+    compiled: ArcSwap<CompiledConfig>,
 }
 
-impl Configurations {
+impl AdmissionConfigCache {
     pub fn new() -> Arc<Self> {
         Arc::new(Self { change: AtomicU64::new(1), compiled: ArcSwap::default() })
     }
@@ -37,7 +37,7 @@ impl Configurations {
         }
         // Concurrent rebuilds are safe, because each result is at least as new as its `change`.
         let configured = Arc::new(renew(&known.configured));
-        self.compiled.store(Arc::new(Compiled { change, configured: Arc::clone(&configured) }));
+        self.compiled.store(Arc::new(CompiledConfig { change, configured: Arc::clone(&configured) }));
         configured
     }
 
@@ -53,7 +53,7 @@ impl Configurations {
     }
 }
 
-impl Sink for Configurations {
+impl Sink for AdmissionConfigCache {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster && changes.iter().any(|change| change.key.starts_with(PREFIX)) {
             self.invalidate();

@@ -48,7 +48,7 @@ impl EncodingCache {
         Some(found)
     }
 
-    pub fn keep(&self, key: Key, object: Bytes) {
+    pub fn put(&self, key: Key, object: Bytes) {
         self.insert(&mut self.halves.lock(), key, object);
     }
 
@@ -64,7 +64,7 @@ impl EncodingCache {
     }
 
     /// The encoded record, from the cache or from `encode`.
-    pub fn get(
+    pub fn get_or_encode(
         &self,
         entry: &KindEntry,
         key: &Bytes,
@@ -77,7 +77,7 @@ impl EncodingCache {
         }
         // Encode without holding the lock, because this takes microseconds.
         let object = Bytes::from(encode()?);
-        self.keep(id, object.clone());
+        self.put(id, object.clone());
         Ok(object)
     }
 }

@@ -78,15 +78,15 @@ impl ListCache {
         }
         let before = pieces.bytes;
         let items = pieces.items(store, hub, entry, from, to);
-        self.account(before, pieces.bytes);
+        self.adjust_total_bytes(before, pieces.bytes);
         if self.bytes.load(Ordering::Relaxed) > LIST_PIECES_BYTES_MAX {
-            self.account(pieces.bytes, 0);
+            self.adjust_total_bytes(pieces.bytes, 0);
             *pieces = Pieces { second: Some(second), not_before: second + LIST_PIECES_SECONDS, ..Pieces::default() };
         }
         items
     }
 
-    fn account(&self, before: usize, after: usize) {
+    fn adjust_total_bytes(&self, before: usize, after: usize) {
         self.bytes.fetch_add(after, Ordering::Relaxed);
         self.bytes.fetch_sub(before, Ordering::Relaxed);
     }
@@ -98,7 +98,7 @@ impl ListCache {
             let Some(mut pieces) = pieces.try_lock() else { return true };
             let idle = pieces.second.is_none_or(|last| second >= last + LIST_PIECES_SECONDS);
             if idle {
-                self.account(pieces.bytes, 0);
+                self.adjust_total_bytes(pieces.bytes, 0);
                 // Clear the pieces too, because a request may still hold a reference to them.
                 *pieces = Pieces::default();
             }
@@ -123,7 +123,8 @@ impl Pieces {
         }
         self.at = seen;
         let end = entry.range("").1;
-        let result = self.refresh(store, entry, (from, to), &end).and_then(|()| self.collect(store, entry, from, to));
+        let result =
+            self.refresh(store, entry, (from, to), &end).and_then(|()| self.collect_items(store, entry, from, to));
         match result {
             Ok(items) => Ok(Some((items, seen))),
             // The revision was compacted meanwhile; reading from the store uses a newer one.
@@ -188,7 +189,7 @@ impl Pieces {
         }
         runs.extend(open.map(|begun| (begun, end.clone())));
         for (start, end) in runs {
-            let read = read(store, entry, &start, &end, self.at)?;
+            let read = read_pieces(store, entry, &start, &end, self.at)?;
             let gone: Vec<Bytes> = self.by_start.range(start.clone()..end).map(|(start, _)| start.clone()).collect();
             for start in gone {
                 self.by_start.remove(&start);
@@ -206,7 +207,13 @@ impl Pieces {
     }
 
     /// The items of a range whose pieces are up to date, without the comma before the first.
-    fn collect(&self, store: &dyn Store, entry: &KindEntry, from: &Bytes, to: &Bytes) -> Result<Vec<Bytes>, ReadError> {
+    fn collect_items(
+        &self,
+        store: &dyn Store,
+        entry: &KindEntry,
+        from: &Bytes,
+        to: &Bytes,
+    ) -> Result<Vec<Bytes>, ReadError> {
         let first = self.start_of(from).unwrap_or_else(|| from.clone());
         let mut items = Vec::new();
         for (start, piece) in self.by_start.range(first..) {
@@ -222,7 +229,7 @@ impl Pieces {
                 end.push(0);
                 let end = if to.is_empty() || end[..] < to[..] { Bytes::from(end) } else { to.clone() };
                 if *start < end {
-                    let read = read(store, entry, start, &end, self.at)?;
+                    let read = read_pieces(store, entry, start, &end, self.at)?;
                     items.extend(read.into_iter().filter_map(|(_, piece)| piece.bytes));
                 }
             }
@@ -241,7 +248,7 @@ enum ReadError {
 }
 
 /// Reads and encodes the objects in `start..end` at a revision. Returns each piece with its first key.
-fn read(
+fn read_pieces(
     store: &dyn Store,
     entry: &KindEntry,
     start: &Bytes,
@@ -286,7 +293,7 @@ mod tests {
     fn what_is_forgotten_while_a_list_comes_is_counted_off_once() {
         let lists = ListCache::default();
         let found = Arc::new(Mutex::new(Pieces { bytes: 5, second: Some(0), ..Pieces::default() }));
-        lists.account(0, 5);
+        lists.adjust_total_bytes(0, 5);
         lists.kinds.lock().insert(1, Arc::clone(&found));
         lists.tick(LIST_PIECES_SECONDS);
         assert!(lists.kinds.lock().is_empty());

@@ -44,7 +44,7 @@ impl ObjectCache {
             return Ok(Arc::clone(&known.value));
         }
         // Parse without holding the lock, because this takes microseconds.
-        let value = Arc::new(object::value(entry, record)?);
+        let value = Arc::new(object::decode_record(entry, record)?);
         let known = CachedObject { serial: entry.serial, revision: record.mod_revision, value: Arc::clone(&value) };
         let mut objects = self.0.lock();
         objects.bytes += record.value.len();

@@ -42,7 +42,7 @@ pub(crate) struct RenewalTemplate {
 /// Renewal templates by object key, in two generations. When the young generation fills up, the old generation is
 /// dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Renewals {
+pub(crate) struct RenewalCache {
     known: Mutex<Generations>,
     /// The number of updates on the fast path.
     pub count: AtomicU64,
@@ -55,19 +55,19 @@ struct Generations {
     manner: Option<Arc<RequestOptions>>,
 }
 
-impl Renewals {
+impl RenewalCache {
     pub fn find(&self, key: &Bytes) -> Option<Arc<RenewalTemplate>> {
         let mut all = self.known.lock();
         if let Some(known) = all.young.get(key) {
             return Some(Arc::clone(known));
         }
         let known = all.old.remove(key)?;
-        all.keep(key.clone(), Arc::clone(&known));
+        all.put(key.clone(), Arc::clone(&known));
         Some(known)
     }
 
-    pub fn keep(&self, key: Bytes, known: RenewalTemplate) {
-        self.known.lock().keep(key, Arc::new(known));
+    pub fn put(&self, key: Bytes, known: RenewalTemplate) {
+        self.known.lock().put(key, Arc::new(known));
     }
 
     pub fn intern_options(&self, request: &Request) -> Arc<RequestOptions> {
@@ -85,7 +85,7 @@ impl Renewals {
 }
 
 impl Generations {
-    fn keep(&mut self, key: Bytes, known: Arc<RenewalTemplate>) {
+    fn put(&mut self, key: Bytes, known: Arc<RenewalTemplate>) {
         if self.young.len() >= RENEWALS_MAX / 2 {
             self.old = std::mem::take(&mut self.young);
         }
@@ -95,7 +95,7 @@ impl Generations {
 
 impl RenewalTemplate {
     /// Extracts the revision and the time from a body. Returns None if anything else differs from the template.
-    pub fn read<'t>(&self, text: &'t [u8]) -> Option<(u64, &'t str)> {
+    pub fn extract_revision_and_time<'t>(&self, text: &'t [u8]) -> Option<(u64, &'t str)> {
         let [first, second] = self.holes;
         let (one, rest) = split_at_quote(text.strip_prefix(&self.text[..first])?)?;
         let (two, rest) = split_at_quote(rest.strip_prefix(&self.text[first..second])?)?;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::decode_stored;
 use crate::admission_context::AdmissionContext;
-use crate::counters::records;
+use crate::counters::read_records;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
@@ -94,7 +94,7 @@ impl Cluster for ConvertingCluster<'_> {
 
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let registry = self.plain.0.registry();
-        let entry = registry.stored(group, plural)?;
+        let entry = registry.find_storage_version(group, plural)?;
         if entry.webhook_converted().is_none() {
             return self.plain.read(group, plural, namespace, name);
         }
@@ -104,10 +104,12 @@ impl Cluster for ConvertingCluster<'_> {
 
     fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Vec<Arc<Value>> {
         let registry = self.plain.0.registry();
-        let Some(entry) = registry.stored(group, plural).filter(|entry| entry.webhook_converted().is_some()) else {
+        let Some(entry) =
+            registry.find_storage_version(group, plural).filter(|entry| entry.webhook_converted().is_some())
+        else {
             return self.plain.read_all(group, plural, namespace);
         };
-        let records = records(self.plain.0, entry, namespace).unwrap_or_default();
+        let records = read_records(self.plain.0, entry, namespace).unwrap_or_default();
         records.iter().filter_map(|(_, record)| self.convert_record(entry, record)).collect()
     }
 

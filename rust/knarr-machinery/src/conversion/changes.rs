@@ -65,8 +65,8 @@ impl WatchConverter {
 impl Convert for WatchConverter {
     fn convert(&self, changes: Vec<Change>) -> BoxFuture<ConversionResult> {
         let this = self.clone();
-        Box::pin(
-            async move { this.convert_and_filter(changes).await.map_err(|status| frames::error(this.accept, &status)) },
-        )
+        Box::pin(async move {
+            this.convert_and_filter(changes).await.map_err(|status| frames::error_frame(this.accept, &status))
+        })
     }
 }

@@ -99,10 +99,10 @@ impl Conversions {
         let (mut joined, mut missing) = (Vec::new(), Vec::<IndexedRecord>::new());
         let mut places = HashMap::new();
         for (index, record) in records.iter_mut().enumerate() {
-            if custom.conversion_source(object::read(record)?.version()).is_none() {
+            if custom.conversion_source(object::decode_header(record)?.version()).is_none() {
                 continue;
             }
-            match self.known.find(&key(entry, record)) {
+            match self.known.find(&cache_key(entry, record)) {
                 Some(known) => *record = known,
                 None => {
                     let at = *places.entry(record.clone()).or_insert(missing.len());
@@ -121,31 +121,31 @@ impl Conversions {
             let mut running = self.running.lock();
             let mut fresh = Vec::new();
             for placed in missing {
-                match running.get(&key(entry, &placed.1)) {
+                match running.get(&cache_key(entry, &placed.1)) {
                     Some(other) => joined.push((placed, other.clone())),
                     None => fresh.push(placed),
                 }
             }
-            for batch in batches(fresh) {
+            for batch in split_into_batches(fresh) {
                 begun.push(self.start_batch(entry, batch, &mut running));
             }
         }
         for (batch, answer, begun) in begun {
-            self.take(entry, batch, &answer.await, &mut records)?;
+            self.store_batch_result(entry, batch, &answer.await, &mut records)?;
             drop(begun);
         }
         let mut again = Vec::new();
         for (placed, running) in joined {
             match &*running.answer.await {
-                Ok(converted) => put(&mut records, &placed, &converted[running.index]),
+                Ok(converted) => write_to_positions(&mut records, &placed, &converted[running.index]),
                 Err(status) if running.alone => return Err(status.clone()),
                 // Retry separately, because another object of the batch may have caused the error.
                 Err(_) => again.push(placed),
             }
         }
-        for batch in batches(again) {
+        for batch in split_into_batches(again) {
             let answer = self.convert_batch(entry, &batch).await;
-            self.take(entry, batch, &answer, &mut records)?;
+            self.store_batch_result(entry, batch, &answer, &mut records)?;
         }
         Ok(records)
     }
@@ -173,7 +173,7 @@ impl Conversions {
         running: &mut HashMap<Key, PendingConversion>,
     ) -> (Vec<IndexedRecord>, Shared<BoxFuture<BatchResult>>, BatchGuard) {
         let answer = self.convert_batch(entry, &batch).shared();
-        let keys: Vec<Key> = batch.iter().map(|(_, record)| key(entry, record)).collect();
+        let keys: Vec<Key> = batch.iter().map(|(_, record)| cache_key(entry, record)).collect();
         for (index, key) in keys.iter().enumerate() {
             let one = PendingConversion { answer: answer.clone(), index, alone: batch.len() == 1 };
             running.insert(key.clone(), one);
@@ -184,10 +184,10 @@ impl Conversions {
     fn convert_batch(self: &Arc<Self>, entry: &Arc<KindEntry>, batch: &[IndexedRecord]) -> BoxFuture<BatchResult> {
         let (conversions, entry) = (Arc::clone(self), Arc::clone(entry));
         let records: Vec<Bytes> = batch.iter().map(|(_, record)| record.clone()).collect();
-        Box::pin(async move { Arc::new(conversions.read(&entry, &records).await) })
+        Box::pin(async move { Arc::new(conversions.convert_uncached(&entry, &records).await) })
     }
 
-    fn take(
+    fn store_batch_result(
         &self,
         entry: &KindEntry,
         batch: Vec<IndexedRecord>,
@@ -198,14 +198,14 @@ impl Conversions {
         for (placed, converted) in batch.into_iter().zip(converted) {
             // Copy the record, so that the cache does not keep a larger shared buffer alive.
             let record = Bytes::copy_from_slice(&placed.1);
-            self.known.keep(key(entry, &record), converted.clone());
-            put(records, &placed, converted);
+            self.known.put(cache_key(entry, &record), converted.clone());
+            write_to_positions(records, &placed, converted);
         }
         Ok(())
     }
 
     /// Converts records to the version of `entry`.
-    async fn read(&self, entry: &KindEntry, records: &[Bytes]) -> Result<Vec<Bytes>, Status> {
+    async fn convert_uncached(&self, entry: &KindEntry, records: &[Bytes]) -> Result<Vec<Bytes>, Status> {
         let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else {
             return Ok(records.to_vec());
         };
@@ -214,7 +214,7 @@ impl Conversions {
         let converted = self.convert(compiled, custom, &compiled.version, objects).await?;
         let encode = |object| {
             let object = custom.prune_converted(&compiled.version, object);
-            Bytes::from(stored::from_value(custom.own_schema_tag(), &object, &entry.selectable(&object)))
+            Bytes::from(stored::from_value(custom.own_schema_tag(), &object, &entry.selectable_fields(&object)))
         };
         Ok(converted.into_iter().map(encode).collect())
     }
@@ -243,11 +243,11 @@ impl Conversions {
             target.ca.clear();
         }
         let answer = match self.webhooks.get() {
-            Some(webhooks) => webhooks.post(Arc::new(target), review.text().into(), TIMEOUT).await,
+            Some(webhooks) => webhooks.post(Arc::new(target), review.encode_request().into(), TIMEOUT).await,
             None => Err("this server calls no webhooks".to_owned()),
         };
-        let answer = answer.map_err(|why| Status::plain_internal(review.error(&format!("failed: {why}"))))?;
-        let mut converted = review.read(&answer).map_err(Status::plain_internal)?;
+        let answer = answer.map_err(|why| Status::plain_internal(review.format_error(&format!("failed: {why}"))))?;
+        let mut converted = review.parse_response(&answer).map_err(Status::plain_internal)?;
         converted.iter_mut().for_each(metadata::canonicalize);
         Ok(converted)
     }
@@ -255,8 +255,8 @@ impl Conversions {
 
 /// Decodes a record in the version that it was written in, with apiVersion and kind. A revision of 0 is omitted.
 fn decode_stored(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
-    let (compiled, record) = (&entry.compiled, object::read(record)?);
-    let mut fields = object::fields(&record, revision)?;
+    let (compiled, record) = (&entry.compiled, object::decode_header(record)?);
+    let mut fields = object::decode_fields(&record, revision)?;
     let Some(custom) = entry.webhook_converted() else {
         return Ok(with_type_meta(&kind_of(compiled, &compiled.version), &fields));
     };
@@ -274,16 +274,16 @@ fn kind_of(compiled: &CompiledKind, version: &str) -> Kind {
     Kind { group: compiled.group.clone(), version: version.into(), kind: compiled.kind.clone() }
 }
 
-fn key(entry: &KindEntry, record: &Bytes) -> Key {
+fn cache_key(entry: &KindEntry, record: &Bytes) -> Key {
     (entry.serial, Revision(0), record.clone())
 }
 
-fn put(records: &mut [Bytes], (places, _): &IndexedRecord, converted: &Bytes) {
+fn write_to_positions(records: &mut [Bytes], (places, _): &IndexedRecord, converted: &Bytes) {
     places.iter().for_each(|place| records[*place] = converted.clone());
 }
 
 /// Splits the records into batches that a webhook can convert in time.
-fn batches(records: Vec<IndexedRecord>) -> Vec<Vec<IndexedRecord>> {
+fn split_into_batches(records: Vec<IndexedRecord>) -> Vec<Vec<IndexedRecord>> {
     let mut batches: Vec<Vec<IndexedRecord>> = Vec::new();
     let mut bytes = 0;
     for record in records {

@@ -41,16 +41,16 @@ impl Machinery {
     }
 
     /// Decodes a record in the version of `entry`, calling the conversion webhook if needed.
-    pub(crate) async fn value(&self, entry: &Arc<KindEntry>, record: &Record) -> Result<Value, Status> {
+    pub(crate) async fn decode_record(&self, entry: &Arc<KindEntry>, record: &Record) -> Result<Value, Status> {
         if entry.webhook_converted().is_none() {
-            return object::value(entry, record);
+            return object::decode_record(entry, record);
         }
         let shown = self.conversions.convert_records(entry, vec![record.value.clone()]).await?;
-        object::value_of(entry, &shown.concat(), record.mod_revision)
+        object::decode_object(entry, &shown.concat(), record.mod_revision)
     }
 
     /// Converts a custom object from the version of `entry` to the storage version.
-    pub(crate) async fn converted_to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Value, Status> {
+    pub(crate) async fn convert_to_storage_version(&self, entry: &KindEntry, value: &Value) -> Result<Value, Status> {
         let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else { return Ok(value.clone()) };
         let mut object = with_type_meta(&kind_of(compiled, &compiled.version), value);
         object.remove_path(&["metadata", "resourceVersion"]);

@@ -35,7 +35,7 @@ impl<'a> Review<'a> {
         Ok(Self { uid, version, wanted, objects })
     }
 
-    pub fn text(&self) -> Vec<u8> {
+    pub fn encode_request(&self) -> Vec<u8> {
         json::to_vec(&value!({
             "kind": "ConversionReview",
             "apiVersion": (format!("{GROUP}/{}", self.version)),
@@ -50,28 +50,29 @@ impl<'a> Review<'a> {
     }
 
     /// Formats an error message that names the webhook's object type.
-    pub fn error(&self, why: &str) -> String {
+    pub fn format_error(&self, why: &str) -> String {
         let first = self.objects.first().unwrap_or(&Value::Null);
         format!("conversion webhook for {} {why}", type_of(first))
     }
 
     /// Returns the converted objects. Errors: the webhook refused, or its response is invalid.
-    pub fn read(&self, answer: &[u8]) -> Result<Vec<Value>, String> {
-        let failed = |why: &str| self.error(&format!("failed: {why}"));
+    pub fn parse_response(&self, answer: &[u8]) -> Result<Vec<Value>, String> {
+        let failed = |why: &str| self.format_error(&format!("failed: {why}"));
         let review = json::from_slice(answer).map_err(|error| failed(&error.to_string()))?;
-        let mut converted = self.response(review).map_err(|why| failed(&why))?;
+        let mut converted = self.extract_objects(review).map_err(|why| failed(&why))?;
         let (given, expected) = (converted.len(), self.objects.len());
         if given != expected {
-            return Err(self.error(&format!("returned {given} objects, expected {expected}")));
+            return Err(self.format_error(&format!("returned {given} objects, expected {expected}")));
         }
         for (index, (before, after)) in self.objects.iter().zip(&mut converted).enumerate() {
-            self.check(index, before, after)?;
-            restore_metadata(before, after).map_err(|why| self.error(&format!("returned invalid metadata: {why}")))?;
+            self.validate_converted(index, before, after)?;
+            restore_metadata(before, after)
+                .map_err(|why| self.format_error(&format!("returned invalid metadata: {why}")))?;
         }
         Ok(converted)
     }
 
-    fn response(&self, mut review: Value) -> Result<Vec<Value>, String> {
+    fn extract_objects(&self, mut review: Value) -> Result<Vec<Value>, String> {
         let is_v1 = self.version == "v1";
         let (wanted, given) = (format!("{GROUP}/v1, Kind=ConversionReview"), type_of(&review));
         if is_v1 && given != wanted {
@@ -96,7 +97,7 @@ impl<'a> Review<'a> {
     }
 
     /// Checks that a converted object has the wanted version, and the same kind, name, namespace and uid.
-    fn check(&self, index: usize, before: &Value, after: &Value) -> Result<(), String> {
+    fn validate_converted(&self, index: usize, before: &Value, after: &Value) -> Result<(), String> {
         let text = |object: &Value, path: &[&str]| object.str_at(path).to_owned();
         if text(after, &["kind"]).is_empty() {
             let object = String::from_utf8_lossy(&json::to_vec(after)).into_owned();
@@ -105,7 +106,7 @@ impl<'a> Review<'a> {
         let given = text(after, &["apiVersion"]);
         let invalid = |what: &str, expected: &str, given: &str| {
             let why = format!("invalid {what} (expected {expected}, received {given})");
-            Err(self.error(&format!("returned invalid object at index {index}: {why}")))
+            Err(self.format_error(&format!("returned invalid object at index {index}: {why}")))
         };
         if given != self.wanted {
             return invalid("groupVersion", self.wanted, &given);
@@ -118,7 +119,7 @@ impl<'a> Review<'a> {
             let (expected, given) = (text(before, &["metadata", field]), text(after, &["metadata", field]));
             if given != expected {
                 let why = format!("returned invalid object: must have the same {name}: {expected} != {given}");
-                return Err(self.error(&why));
+                return Err(self.format_error(&why));
             }
         }
         Ok(())
@@ -159,7 +160,7 @@ fn restore_metadata(before: &Value, after: &mut Value) -> Result<(), String> {
             continue;
         }
         let texts = Value::Map(texts);
-        check_texts(field, &texts)?;
+        validate_labels_or_annotations(field, &texts)?;
         if texts.is_empty() {
             metadata.remove(field);
         } else {
@@ -170,7 +171,7 @@ fn restore_metadata(before: &Value, after: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-fn check_texts(field: &str, texts: &Value) -> Result<(), String> {
+fn validate_labels_or_annotations(field: &str, texts: &Value) -> Result<(), String> {
     let (metadata, mut errors) = (Path::ROOT.field("metadata"), Vec::new());
     if field == "labels" {
         selector::validate_labels(texts, &metadata.field("labels"), &mut errors);
@@ -213,7 +214,7 @@ mod tests {
     fn answered(review: &Value) -> Result<Value, String> {
         let objects = [boat("v1")];
         let asked = Review::new(&webhook(), "u", "sea.example/v2", &objects).expect("a known version");
-        asked.read(&json::to_vec(review)).map(|mut converted| converted.remove(0))
+        asked.parse_response(&json::to_vec(review)).map(|mut converted| converted.remove(0))
     }
 
     #[test]
@@ -225,7 +226,7 @@ mod tests {
             "request": {"uid": "u", "desiredAPIVersion": "sea.example/v2", "objects": [(boat("v1"))]},
             "response": {"uid": "", "convertedObjects": null, "result": {"metadata": {}}}
         });
-        assert_eq!(json::from_slice(&review.text()).expect("JSON"), expected);
+        assert_eq!(json::from_slice(&review.encode_request()).expect("JSON"), expected);
         let unknown = Review::new(&value!({"conversionReviewVersions": ["v3"]}), "u", "", &objects);
         assert_eq!(unknown.map(drop), Err("no supported conversion review versions".to_owned()));
     }

@@ -8,8 +8,8 @@ use knarr_store::Record;
 use knarr_value::{Map, Value, protobuf};
 
 use crate::encode::object::{
-    JSON, ListMeta, PROTOBUF, append_json, append_partial, content_type, partial_message, protobuf_message, text,
-    value, value_of, with_metadata,
+    JSON, ListMeta, PROTOBUF, append_json, append_partial, content_type, decode_for_metadata, decode_object,
+    decode_record, encode_text, partial_message, protobuf_message,
 };
 use crate::encode::proto;
 use crate::encode::table;
@@ -36,12 +36,12 @@ pub(crate) fn complete_response(
 }
 
 /// A Status, in the encoding that the client accepts.
-pub(crate) fn status(status: &Status, accept: Accept, pretty: bool, warnings: Vec<String>) -> Response {
+pub(crate) fn status_response(status: &Status, accept: Accept, pretty: bool, warnings: Vec<String>) -> Response {
     let body = match accept.encoding {
-        Encoding::Protobuf => proto::status(status),
+        Encoding::Protobuf => proto::encode_status(status),
         Encoding::Json if !pretty => status.to_json(),
         encoding => match knarr_value::json::from_slice(&status.to_json()) {
-            Ok(value) => text(&value, encoding, pretty),
+            Ok(value) => encode_text(&value, encoding, pretty),
             Err(_) => status.to_json(),
         },
     };
@@ -56,7 +56,7 @@ pub(crate) fn status(status: &Status, accept: Accept, pretty: bool, warnings: Ve
 }
 
 /// One object, in the form that the request accepts.
-pub(crate) fn object(
+pub(crate) fn object_response(
     machinery: &Machinery,
     request: &Request,
     code: u16,
@@ -74,7 +74,7 @@ pub(crate) fn object(
             Ok(complete_response(code, JSON, out, warnings))
         }
         (Form::Object, Encoding::Protobuf) => {
-            let message = protobuf_message(entry, &value_of(entry, bytes, revision)?)?;
+            let message = protobuf_message(entry, &decode_object(entry, bytes, revision)?)?;
             Ok(complete_response(
                 code,
                 PROTOBUF,
@@ -83,11 +83,11 @@ pub(crate) fn object(
             ))
         }
         (Form::Object, encoding) => {
-            let value = value_of(entry, bytes, revision)?;
-            Ok(complete_response(code, content_type(encoding), text(&value, encoding, pretty), warnings))
+            let value = decode_object(entry, bytes, revision)?;
+            Ok(complete_response(code, content_type(encoding), encode_text(&value, encoding, pretty), warnings))
         }
         (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
-            let message = partial_message(entry, &with_metadata(entry, bytes, revision)?)?;
+            let message = partial_message(entry, &decode_for_metadata(entry, bytes, revision)?)?;
             let api_version = format!("meta.k8s.io/{version}");
             Ok(complete_response(
                 code,
@@ -97,12 +97,17 @@ pub(crate) fn object(
             ))
         }
         (Form::PartialObjectMetadata { version }, encoding) if revision.0 == 0 => {
-            let value = with_metadata(entry, bytes, revision)?;
+            let value = decode_for_metadata(entry, bytes, revision)?;
             let mut partial = Map::new();
             partial.insert("kind", "PartialObjectMetadata");
             partial.insert("apiVersion", format!("meta.k8s.io/{version}"));
             partial.insert("metadata", value.get("metadata").cloned().unwrap_or_default());
-            Ok(complete_response(code, content_type(encoding), text(&Value::Map(partial), encoding, pretty), warnings))
+            Ok(complete_response(
+                code,
+                content_type(encoding),
+                encode_text(&Value::Map(partial), encoding, pretty),
+                warnings,
+            ))
         }
         (Form::PartialObjectMetadata { version }, encoding) => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
@@ -110,11 +115,11 @@ pub(crate) fn object(
             Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
         }
         (Form::Table { version }, encoding) => {
-            let include = table::Include::parse(&request.options.include_object)?;
+            let include = table::IncludeObject::parse(&request.options.include_object)?;
             let mut out = Vec::with_capacity(bytes.len() + 1024);
             let meta = ListMeta { revision, ..ListMeta::default() };
-            table::open(entry, version, &meta, true, &mut out);
-            table::row(entry, version, include, bytes, revision, machinery.clock.wall(), &mut out)?;
+            table::write_header(entry, version, &meta, true, &mut out);
+            table::write_row(entry, version, include, bytes, revision, machinery.clock.wall(), &mut out)?;
             out.extend_from_slice(b"]}");
             let encoding = if encoding == Encoding::Yaml { encoding } else { Encoding::Json };
             Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
@@ -124,7 +129,7 @@ pub(crate) fn object(
 
 /// Like [`object_response`], for an object that was just written. Encodes protobuf from its value if available, without
 /// parsing the text again.
-pub(crate) async fn written(
+pub(crate) async fn write_response(
     machinery: &Machinery,
     request: &Request,
     written: WriteResult,
@@ -150,7 +155,7 @@ pub(crate) async fn written(
         }
         _ => {
             let stored = machinery.to_request_version(request, written.stored).await?;
-            object(machinery, request, code, &stored, revision, warnings)
+            object_response(machinery, request, code, &stored, revision, warnings)
         }
     }
 }
@@ -161,13 +166,13 @@ fn reencode(json: Vec<u8>, encoding: Encoding, pretty: bool) -> Vec<u8> {
         return json;
     }
     match knarr_value::json::from_slice(&json) {
-        Ok(value) => text(&value, encoding, pretty),
+        Ok(value) => encode_text(&value, encoding, pretty),
         Err(_) => json,
     }
 }
 
 /// A list, in the form that the request accepts.
-pub(crate) fn list(
+pub(crate) fn list_response(
     machinery: &Machinery,
     request: &Request,
     records: &[(Bytes, Arc<Record>)],
@@ -183,13 +188,13 @@ pub(crate) fn list(
             (list_partial_protobuf(entry, version, records, meta)?, Encoding::Protobuf)
         }
         (Form::Table { version }, encoding) => {
-            let include = table::Include::parse(&request.options.include_object)?;
+            let include = table::IncludeObject::parse(&request.options.include_object)?;
             let encoding = if encoding == Encoding::Yaml { encoding } else { Encoding::Json };
             let mut chunks = Chunks::default();
-            table::open(entry, version, meta, true, &mut chunks.open);
+            table::write_header(entry, version, meta, true, &mut chunks.open);
             for (index, (_, record)) in records.iter().enumerate() {
-                chunks.separate(index, record.value.len() + 256);
-                table::row(entry, version, include, &record.value, record.mod_revision, now, &mut chunks.open)?;
+                chunks.begin_item(index, record.value.len() + 256);
+                table::write_row(entry, version, include, &record.value, record.mod_revision, now, &mut chunks.open)?;
             }
             (chunks.finish(b"]}"), encoding)
         }
@@ -218,7 +223,7 @@ struct Chunks {
 
 impl Chunks {
     /// Writes the comma before the item at `index`, and makes room for about `bytes` bytes.
-    fn separate(&mut self, index: usize, bytes: usize) {
+    fn begin_item(&mut self, index: usize, bytes: usize) {
         if index > 0 {
             self.open.push(b',');
         }
@@ -242,7 +247,7 @@ impl Chunks {
 
 /// Builds a JSON list by copying stored items as they are found. The header is prepended at the end, when the list's
 /// metadata is known.
-pub(crate) struct Items<'a> {
+pub(crate) struct JsonListWriter<'a> {
     entry: &'a KindEntry,
     /// PartialObjectMetadata with this version of meta.k8s.io, or whole objects.
     partial: Option<&'static str>,
@@ -250,12 +255,14 @@ pub(crate) struct Items<'a> {
     count: usize,
 }
 
-impl<'a> Items<'a> {
+impl<'a> JsonListWriter<'a> {
     /// Returns a writer if the response can be built by copying stored JSON, and None otherwise.
-    pub fn of(request: &'a Request) -> Option<Self> {
+    pub fn for_request(request: &'a Request) -> Option<Self> {
         let copies = request.accept.encoding == Encoding::Json && !request.options.pretty;
         match request.accept.form {
-            Form::Object if copies && request.kind.compiled.is_stored() => Some(Self::new(&request.kind, None)),
+            Form::Object if copies && request.kind.compiled.is_storage_version() => {
+                Some(Self::new(&request.kind, None))
+            }
             Form::PartialObjectMetadata { version } if copies => Some(Self::new(&request.kind, Some(version))),
             _ => None,
         }
@@ -277,7 +284,7 @@ impl<'a> Items<'a> {
     }
 
     pub fn push(&mut self, record: &Record) -> Result<(), Status> {
-        self.chunks.separate(self.count, record.value.len() + 32);
+        self.chunks.begin_item(self.count, record.value.len() + 32);
         self.count += 1;
         let custom = self.is_custom();
         let (bytes, revision, out) = (&record.value, record.mod_revision, &mut self.chunks.open);
@@ -287,7 +294,7 @@ impl<'a> Items<'a> {
         }
     }
 
-    fn head(&self, meta: &ListMeta) -> Bytes {
+    fn encode_header(&self, meta: &ListMeta) -> Bytes {
         let (kind, api_version) = match self.partial {
             Some(version) => ("PartialObjectMetadataList", format!("meta.k8s.io/{version}")),
             None => (self.entry.compiled.list_kind.as_str(), self.entry.api_version.to_string()),
@@ -301,20 +308,20 @@ impl<'a> Items<'a> {
         Bytes::from(head)
     }
 
-    fn chunks(self, meta: &ListMeta) -> Vec<Bytes> {
-        let mut chunks = vec![self.head(meta)];
+    fn into_chunks(self, meta: &ListMeta) -> Vec<Bytes> {
+        let mut chunks = vec![self.encode_header(meta)];
         chunks.extend(self.chunks.finish(LIST_END));
         chunks
     }
 
     pub fn finish(self, meta: &ListMeta) -> Response {
-        Self::respond(self.chunks(meta))
+        Self::respond(self.into_chunks(meta))
     }
 
     /// Like `finish`, but uses the already encoded items in `kept`.
     pub fn finish_with(&self, meta: &ListMeta, kept: Vec<Bytes>) -> Response {
         let mut chunks = Vec::with_capacity(kept.len() + 2);
-        chunks.push(self.head(meta));
+        chunks.push(self.encode_header(meta));
         chunks.extend(kept);
         chunks.push(Bytes::from_static(LIST_END));
         Self::respond(chunks)
@@ -335,11 +342,11 @@ fn list_json(
         Form::PartialObjectMetadata { version } => Some(version),
         _ => None,
     };
-    let mut items = Items::new(entry, partial);
+    let mut items = JsonListWriter::new(entry, partial);
     for (_, record) in records {
         items.push(record)?;
     }
-    Ok(items.chunks(meta))
+    Ok(items.into_chunks(meta))
 }
 
 fn list_protobuf(
@@ -349,7 +356,7 @@ fn list_protobuf(
     meta: &ListMeta,
 ) -> Result<Vec<Bytes>, Status> {
     encode_list_envelope(&entry.api_version, &entry.compiled.list_kind, records, meta, |key, record| {
-        machinery.messages.get(entry, key, record, || protobuf_message(entry, &value(entry, record)?))
+        machinery.messages.get_or_encode(entry, key, record, || protobuf_message(entry, &decode_record(entry, record)?))
     })
 }
 
@@ -361,7 +368,7 @@ fn list_partial_protobuf(
 ) -> Result<Vec<Bytes>, Status> {
     let api_version = format!("meta.k8s.io/{version}");
     encode_list_envelope(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
-        partial_message(entry, &with_metadata(entry, &record.value, record.mod_revision)?).map(Bytes::from)
+        partial_message(entry, &decode_for_metadata(entry, &record.value, record.mod_revision)?).map(Bytes::from)
     })
 }
 
@@ -374,10 +381,10 @@ fn encode_list_envelope(
     message: impl Fn(&Bytes, &Record) -> Result<Bytes, Status>,
 ) -> Result<Vec<Bytes>, Status> {
     let mut out = Vec::with_capacity(records.len().saturating_mul(1024).min(1 << 26));
-    let list_meta = proto::list_meta(&meta.revision.0.to_string(), &meta.continue_token, meta.remaining);
-    proto::bytes(1, &list_meta, &mut out);
+    let list_meta = proto::encode_list_meta(&meta.revision.0.to_string(), &meta.continue_token, meta.remaining);
+    proto::write_bytes_field(1, &list_meta, &mut out);
     for (key, record) in records {
-        proto::bytes(2, &message(key, record)?, &mut out);
+        proto::write_bytes_field(2, &message(key, record)?, &mut out);
     }
     Ok(vec![Bytes::from(protobuf::wrap(api_version, kind, &out))])
 }

@@ -10,7 +10,7 @@ use knarr_watch::{Encoder, EncodingId, HubEvent, Kind};
 
 use crate::encode::object::{self, ListMeta};
 use crate::encode::proto;
-use crate::encode::table::{self, Include};
+use crate::encode::table::{self, IncludeObject};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::{Accept, Encoding, Form};
@@ -20,22 +20,22 @@ use crate::status::Status;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct FrameFormat {
     accept: Accept,
-    include: Include,
+    include: IncludeObject,
     /// Whether to include a Table's column definitions, as only a stream's first frame does.
     definitions: bool,
 }
 
 /// Registers a watch's encoding with the hub. For a Table, also registers one for the first frame.
-pub(crate) fn register(
+pub(crate) fn register_encodings(
     machinery: &Machinery,
     entry: &Arc<KindEntry>,
     accept: Accept,
-    include: Include,
+    include: IncludeObject,
 ) -> (EncodingId, Option<EncodingId>) {
     let one = |definitions: bool| {
         let look = FrameFormat { accept, include, definitions };
-        machinery.hub.encoding(entry.resource, identity(entry, look), || {
-            encoder(Arc::clone(entry), look, Arc::clone(&machinery.clock))
+        machinery.hub.register_encoding(entry.resource, encoding_key(entry, look), || {
+            make_encoder(Arc::clone(entry), look, Arc::clone(&machinery.clock))
         })
     };
     let first = matches!(accept.form, Form::Table { .. }).then(|| one(true));
@@ -43,7 +43,7 @@ pub(crate) fn register(
 }
 
 /// Hashes the kind, version and format, so that equal watches share an encoder.
-fn identity(entry: &KindEntry, look: FrameFormat) -> u64 {
+fn encoding_key(entry: &KindEntry, look: FrameFormat) -> u64 {
     let fixed = foldhash::fast::FixedState::with_seed(0);
     fixed.hash_one((entry.serial, entry.compiled.version.as_str(), entry.compiled.group.as_str(), look))
 }
@@ -58,64 +58,69 @@ fn event_type(kind: Kind) -> &'static str {
     }
 }
 
-fn encoder(entry: Arc<KindEntry>, look: FrameFormat, clock: Arc<dyn Clock>) -> Encoder {
+fn make_encoder(entry: Arc<KindEntry>, look: FrameFormat, clock: Arc<dyn Clock>) -> Encoder {
     Arc::new(move |event| {
         // An object that cannot be encoded becomes an ERROR event, and the stream continues with the next one.
-        frame(&entry, look, &*clock, event).unwrap_or_else(|status| error(look.accept, &status))
+        encode_frame(&entry, look, &*clock, event).unwrap_or_else(|status| error_frame(look.accept, &status))
     })
 }
 
-fn frame(entry: &KindEntry, look: FrameFormat, clock: &dyn Clock, event: &HubEvent<'_>) -> Result<Bytes, Status> {
+fn encode_frame(
+    entry: &KindEntry,
+    look: FrameFormat,
+    clock: &dyn Clock,
+    event: &HubEvent<'_>,
+) -> Result<Bytes, Status> {
     match event.kind {
         Kind::Added | Kind::Modified | Kind::Deleted => {}
-        Kind::Bookmark => return bookmark(entry, look, clock, event.revision, false),
-        Kind::InitialEventsEnd => return bookmark(entry, look, clock, event.revision, true),
-        Kind::Expired => return Ok(error(look.accept, &Status::too_old(event.revision.0, event.oldest.0))),
+        Kind::Bookmark => return bookmark_frame(entry, look, clock, event.revision, false),
+        Kind::InitialEventsEnd => return bookmark_frame(entry, look, clock, event.revision, true),
+        Kind::Expired => return Ok(error_frame(look.accept, &Status::too_old(event.revision.0, event.oldest.0))),
     }
     let record = event.object().ok_or_else(|| Status::internal("an event without an object"))?;
     let (stored, revision) = (&record.value, event.revision);
     if look.accept.encoding == Encoding::Protobuf && !matches!(look.accept.form, Form::Table { .. }) {
         let value = match look.accept.form {
-            Form::PartialObjectMetadata { .. } => object::with_metadata(entry, stored, revision)?,
-            _ => object::value_of(entry, stored, revision)?,
+            Form::PartialObjectMetadata { .. } => object::decode_for_metadata(entry, stored, revision)?,
+            _ => object::decode_object(entry, stored, revision)?,
         };
         return protobuf_frame(entry, look, event_type(event.kind), &value);
     }
     let mut out = Vec::with_capacity(stored.len() + 192);
-    begin(event.kind, &mut out);
+    begin_json_frame(event.kind, &mut out);
     match look.accept.form {
         Form::Object => object::append_json(entry, true, stored, revision, &mut out)?,
         Form::PartialObjectMetadata { version } => object::append_partial(version, true, stored, revision, &mut out)?,
         Form::Table { version } => {
             let meta = ListMeta { revision, ..ListMeta::default() };
-            table::open(entry, version, &meta, look.definitions, &mut out);
-            table::row(entry, version, look.include, stored, revision, clock.wall(), &mut out)?;
+            table::write_header(entry, version, &meta, look.definitions, &mut out);
+            table::write_row(entry, version, look.include, stored, revision, clock.wall(), &mut out)?;
             out.extend_from_slice(b"]}");
         }
     }
-    Ok(end(out))
+    Ok(end_json_frame(out))
 }
 
-fn begin(kind: Kind, out: &mut Vec<u8>) {
+fn begin_json_frame(kind: Kind, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"type\":\"");
     out.extend_from_slice(event_type(kind).as_bytes());
     out.extend_from_slice(b"\",\"object\":");
 }
 
-fn end(mut out: Vec<u8>) -> Bytes {
+fn end_json_frame(mut out: Vec<u8>) -> Bytes {
     out.extend_from_slice(b"}\n");
     Bytes::from(out)
 }
 
 /// Encodes a Status as an ERROR event.
-pub(crate) fn error(accept: Accept, status: &Status) -> Bytes {
+pub(crate) fn error_frame(accept: Accept, status: &Status) -> Bytes {
     if accept.encoding == Encoding::Protobuf && !matches!(accept.form, Form::Table { .. }) {
-        return Bytes::from(proto::watch_frame("ERROR", &proto::status(status)));
+        return Bytes::from(proto::watch_frame("ERROR", &proto::encode_status(status)));
     }
     let mut out = Vec::with_capacity(256);
-    begin(Kind::Expired, &mut out);
+    begin_json_frame(Kind::Expired, &mut out);
     out.extend_from_slice(&status.to_json());
-    end(out)
+    end_json_frame(out)
 }
 
 fn protobuf_frame(entry: &KindEntry, look: FrameFormat, word: &str, value: &Value) -> Result<Bytes, Status> {
@@ -133,7 +138,7 @@ fn protobuf_frame(entry: &KindEntry, look: FrameFormat, word: &str, value: &Valu
 }
 
 /// Encodes a BOOKMARK event: an empty object of the kind with only a resourceVersion.
-fn bookmark(
+fn bookmark_frame(
     entry: &KindEntry,
     look: FrameFormat,
     clock: &dyn Clock,
@@ -151,7 +156,7 @@ fn bookmark(
         return protobuf_frame(entry, look, event_type(Kind::Bookmark), &value);
     }
     let mut out = Vec::with_capacity(256);
-    begin(Kind::Bookmark, &mut out);
+    begin_json_frame(Kind::Bookmark, &mut out);
     match look.accept.form {
         Form::Object => {
             // Add the fields that Go writes even if empty, such as a Pod's `spec.containers: null`.
@@ -172,18 +177,18 @@ fn bookmark(
         }
         Form::Table { version } => {
             let meta = ListMeta { revision, ..ListMeta::default() };
-            table::open(entry, version, &meta, look.definitions, &mut out);
-            table::cells(entry, &value, clock.wall(), &mut out);
-            if look.include == Include::Metadata {
+            table::write_header(entry, version, &meta, look.definitions, &mut out);
+            table::write_cells(entry, &value, clock.wall(), &mut out);
+            if look.include == IncludeObject::Metadata {
                 value.set_path(&["kind"], "PartialObjectMetadata");
                 value.set_path(&["apiVersion"], format!("meta.k8s.io/{version}"));
             }
             match look.include {
-                Include::None => out.extend_from_slice(b"null"),
+                IncludeObject::None => out.extend_from_slice(b"null"),
                 _ => knarr_value::json::write(&value, &mut out),
             }
             out.extend_from_slice(b"}]}");
         }
     }
-    Ok(end(out))
+    Ok(end_json_frame(out))
 }

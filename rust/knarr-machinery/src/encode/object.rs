@@ -23,17 +23,17 @@ fn corrupt_record(error: impl std::fmt::Display) -> Status {
     Status::internal(format_args!("a stored object cannot be read: {error}"))
 }
 
-pub(crate) fn read(bytes: &[u8]) -> Result<StoredRef<'_>, Status> {
+pub(crate) fn decode_header(bytes: &[u8]) -> Result<StoredRef<'_>, Status> {
     stored::decode(bytes).map_err(corrupt_record)
 }
 
 /// Decodes a record into a complete object in the version of `entry`.
-pub(crate) fn value(entry: &KindEntry, record: &Record) -> Result<Value, Status> {
-    value_of(entry, &record.value, record.mod_revision)
+pub(crate) fn decode_record(entry: &KindEntry, record: &Record) -> Result<Value, Status> {
+    decode_object(entry, &record.value, record.mod_revision)
 }
 
-pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
-    let record = read(bytes)?;
+pub(crate) fn decode_object(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
+    let record = decode_header(bytes)?;
     if let Some(version) = entry.webhook_converted().and_then(|custom| custom.conversion_source(record.version())) {
         // The caller must convert the record to the request's version first.
         return Err(Status::internal(format_args!("an object of version {version} was read without its webhook")));
@@ -43,7 +43,7 @@ pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> R
     whole.insert("kind", entry.compiled.kind.clone());
     whole.insert("apiVersion", entry.api_version.clone());
     if let Value::Map(fields) = stored {
-        for (name, field) in entry.forms.read(&entry.compiled, record.version(), fields) {
+        for (name, field) in entry.forms.convert_stored_fields(&entry.compiled, record.version(), fields) {
             whole.insert(name, field);
         }
     }
@@ -56,11 +56,11 @@ pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> R
 }
 
 /// Decodes a record for callers that need only the metadata of custom objects. Needs no conversion webhook.
-pub(crate) fn with_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
+pub(crate) fn decode_for_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     if entry.webhook_converted().is_none() {
-        return value_of(entry, bytes, revision);
+        return decode_object(entry, bytes, revision);
     }
-    let mut object = fields(&read(bytes)?, revision)?;
+    let mut object = decode_fields(&decode_header(bytes)?, revision)?;
     if revision.0 == 0 {
         object.remove_path(&["metadata", "resourceVersion"]);
     }
@@ -69,7 +69,7 @@ pub(crate) fn with_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision)
 
 /// The object of a record in the stored version, without kind and apiVersion. `entry` is another version of it.
 pub(crate) fn stored_value(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
-    let record = read(bytes)?;
+    let record = decode_header(bytes)?;
     let value = record.to_value(revision).map_err(corrupt_record)?;
     let stored = entry.compiled.storage.as_ref().map_or("", |storage| &storage.version);
     Ok(match value {
@@ -95,7 +95,7 @@ pub(crate) fn with_type_meta(kind: &Kind, object: &Value) -> Value {
 }
 
 /// Decodes a record's fields without converting them to another version.
-pub(crate) fn fields(record: &StoredRef<'_>, revision: Revision) -> Result<Value, Status> {
+pub(crate) fn decode_fields(record: &StoredRef<'_>, revision: Revision) -> Result<Value, Status> {
     record.to_value(revision).map_err(corrupt_record)
 }
 
@@ -107,9 +107,9 @@ pub(crate) fn append_json(
     revision: Revision,
     out: &mut Vec<u8>,
 ) -> Result<(), Status> {
-    let stored = read(bytes)?;
+    let stored = decode_header(bytes)?;
     if !entry.compiled.can_serve_unchanged(stored.version()) {
-        let mut value = value_of(entry, bytes, revision)?;
+        let mut value = decode_object(entry, bytes, revision)?;
         if !with_head && let Some(map) = value.as_map_mut() {
             map.remove("kind");
             map.remove("apiVersion");
@@ -154,7 +154,7 @@ pub(crate) fn append_partial(
     revision: Revision,
     out: &mut Vec<u8>,
 ) -> Result<(), Status> {
-    let stored = read(bytes)?;
+    let stored = decode_header(bytes)?;
     let (before, after) = (stored.json_before_hole(), stored.json_after_hole());
     if with_head {
         out.extend_from_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
@@ -211,12 +211,12 @@ pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8
     let metadata = value.get("metadata").cloned().unwrap_or_default();
     let inner = protobuf::encode(types, id, &metadata).map_err(corrupt_record)?;
     let mut out = Vec::with_capacity(inner.len() + 8);
-    proto::bytes(1, &inner, &mut out);
+    proto::write_bytes_field(1, &inner, &mut out);
     Ok(out)
 }
 
 /// Encodes a value as JSON or YAML.
-pub(crate) fn text(value: &Value, encoding: Encoding, pretty: bool) -> Vec<u8> {
+pub(crate) fn encode_text(value: &Value, encoding: Encoding, pretty: bool) -> Vec<u8> {
     match encoding {
         Encoding::Yaml => {
             let mut out = String::new();

@@ -9,19 +9,19 @@ use crate::status::Status;
 
 /// Which part of its object each row contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Include {
+pub(crate) enum IncludeObject {
     None,
     Metadata,
     Object,
 }
 
-impl Include {
+impl IncludeObject {
     /// Parses `includeObject`. Errors: 400 for an unknown value.
     pub fn parse(word: &str) -> Result<Self, Status> {
         match word {
-            "None" => Ok(Include::None),
-            "" | "Metadata" => Ok(Include::Metadata),
-            "Object" => Ok(Include::Object),
+            "None" => Ok(IncludeObject::None),
+            "" | "Metadata" => Ok(IncludeObject::Metadata),
+            "Object" => Ok(IncludeObject::Object),
             other => Err(Status::bad_request(format!("unrecognized includeObject value: {other:?}"))),
         }
     }
@@ -29,7 +29,7 @@ impl Include {
 
 /// Writes a Table up to the opening bracket of `rows`. `definitions` includes the columns, which a watch omits after
 /// its first event.
-pub(crate) fn open(entry: &KindEntry, version: &str, meta: &ListMeta, definitions: bool, out: &mut Vec<u8>) {
+pub(crate) fn write_header(entry: &KindEntry, version: &str, meta: &ListMeta, definitions: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/");
     out.extend_from_slice(version.as_bytes());
     out.extend_from_slice(b"\",\"metadata\":{");
@@ -44,10 +44,10 @@ pub(crate) fn open(entry: &KindEntry, version: &str, meta: &ListMeta, definition
 }
 
 /// Writes the table row of a stored object.
-pub(crate) fn row(
+pub(crate) fn write_row(
     entry: &KindEntry,
     version: &str,
-    include: Include,
+    include: IncludeObject,
     bytes: &[u8],
     revision: Revision,
     now: WallTime,
@@ -55,21 +55,21 @@ pub(crate) fn row(
 ) -> Result<(), Status> {
     // Cells are computed from the stored form, whichever form is requested.
     let value = match entry.compiled.storage {
-        None => object::value_of(entry, bytes, revision)?,
+        None => object::decode_object(entry, bytes, revision)?,
         Some(_) => object::stored_value(entry, bytes, revision)?,
     };
-    cells(entry, &value, now, out);
+    write_cells(entry, &value, now, out);
     match include {
-        Include::None => out.extend_from_slice(b"null"),
-        Include::Metadata => object::append_partial(version, true, bytes, revision, out)?,
-        Include::Object => object::append_json(entry, true, bytes, revision, out)?,
+        IncludeObject::None => out.extend_from_slice(b"null"),
+        IncludeObject::Metadata => object::append_partial(version, true, bytes, revision, out)?,
+        IncludeObject::Object => object::append_json(entry, true, bytes, revision, out)?,
     }
     out.push(b'}');
     Ok(())
 }
 
 /// Writes the start of a row: `{"cells":[...],"object":`.
-pub(crate) fn cells(entry: &KindEntry, value: &Value, now: WallTime, out: &mut Vec<u8>) {
+pub(crate) fn write_cells(entry: &KindEntry, value: &Value, now: WallTime, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"cells\":");
     json::write(&Value::List(entry.compiled.columns.cells(value, now)), out);
     out.extend_from_slice(b",\"object\":");

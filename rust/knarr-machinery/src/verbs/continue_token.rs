@@ -9,7 +9,7 @@ use crate::status::Status;
 
 /// The position at which a list continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Continue {
+pub(crate) struct ContinueToken {
     /// The revision of the first page; negative for a list that continues with the current state.
     pub revision: i64,
     /// The first key of the next page, without the resource's prefix: `namespace/name\0`.
@@ -18,7 +18,7 @@ pub(crate) struct Continue {
     pub left: Option<i64>,
 }
 
-impl Continue {
+impl ContinueToken {
     pub fn encode(&self) -> String {
         let mut token = value!({"v": "meta.k8s.io/v1", "rv": (self.revision), "start": (self.start.as_str())});
         if let Some(left) = self.left {
@@ -66,12 +66,12 @@ mod tests {
 
     #[test]
     fn tokens_round_trip_and_foreign_ones_are_refused() {
-        let token = Continue { revision: 7, start: "default/x\0".to_owned(), left: Some(3) };
-        assert_eq!(Continue::decode(&token.encode()).expect("own token"), token);
-        let refused = |token: &str| Continue::decode(token).expect_err("refused").message;
+        let token = ContinueToken { revision: 7, start: "default/x\0".to_owned(), left: Some(3) };
+        assert_eq!(ContinueToken::decode(&token.encode()).expect("own token"), token);
+        let refused = |token: &str| ContinueToken::decode(token).expect_err("refused").message;
         assert!(refused("abc").starts_with("invalid continue token: continue key is not valid: "));
         assert!(refused("???").contains("illegal base64 data at input byte 0"));
-        let climbing = Continue { revision: 7, start: "../x".to_owned(), left: None };
+        let climbing = ContinueToken { revision: 7, start: "../x".to_owned(), left: None };
         assert!(refused(&climbing.encode()).ends_with("../x"));
     }
 }

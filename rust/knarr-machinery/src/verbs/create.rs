@@ -16,7 +16,7 @@ use crate::status::Status;
 use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body;
-use crate::write::commit::{CommitOutcome, Reads, TRIES, invalid};
+use crate::write::commit::{CommitOutcome, ReadSet, WRITE_ATTEMPTS_MAX, invalid_object_status};
 use crate::write::meta;
 use crate::write::result::{WriteKind, WriteResult};
 
@@ -25,11 +25,11 @@ use crate::write::result::{WriteKind, WriteResult};
 const NAME_TRIES: usize = 8;
 
 pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
-    let options = body::write_options(Verb::Create, &request.options, false)?;
+    let options = body::validate_write_options(Verb::Create, &request.options, false)?;
     let entry = &request.kind;
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let (mut value, mut warnings) = (object.value, object.warnings);
-    entry.compiled.default(&mut value);
+    entry.compiled.apply_defaults(&mut value);
     machinery.audit_object(entry, &value);
     let revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
     meta::wipe_system_fields(&mut value);
@@ -42,7 +42,7 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     }
     let created = store_new(machinery, request, value, options.dry_run, &mut warnings).await;
     let created = created.map_err(|status| status.with_warnings(&warnings))?;
-    answer::written(machinery, request, created, warnings).await
+    answer::write_response(machinery, request, created, warnings).await
 }
 
 /// Admits, completes, validates and stores an object that is already decoded, defaulted and has owners. Used by create,
@@ -61,7 +61,7 @@ pub(crate) async fn store_new(
     let mut stale = 0;
     let mut names = 0;
     let said = warnings.len();
-    let mut draft = Draft {
+    let mut draft = CreateRetryState {
         uid: meta::uuid(machinery),
         created: machinery.clock.wall(),
         suffix: meta::generated_name(machinery, ""),
@@ -70,17 +70,17 @@ pub(crate) async fn store_new(
     };
     loop {
         warnings.truncate(said);
-        let mut reads = Reads::of(request);
+        let mut reads = ReadSet::of(request);
         let mut new = value.clone();
         check_definition(machinery, request, &new, &mut reads)?;
-        let claims = complete(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
-        let counted = machinery.count(request, Operation::Create, (Some(&new), None), &mut reads)?;
+        let claims = admit_and_validate(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
+        let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
         // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
         if !meta::text(&value, "resourceVersion").is_empty() {
             return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
         }
         if let Some(custom) = &entry.compiled.custom {
-            custom.default_status(&mut new);
+            custom.apply_status_default(&mut new);
         }
         meta::canonicalize(&mut new);
         let name = meta::name(&new).to_owned();
@@ -91,13 +91,13 @@ pub(crate) async fn store_new(
             if let Some(existing) = machinery.get_record(&key)? {
                 return Err(already_exists(request, &name, &existing.value, generates));
             }
-            return Ok(created(stored, new, Revision(0)));
+            return Ok(create_result(stored, new, Revision(0)));
         }
         let (stored, committed) = machinery
-            .put(entry, &key, Revision(0), (&mut new, stored), &reads, allocate::extra(claims).and(counted))
+            .put(entry, &key, Revision(0), (&mut new, stored), &reads, allocate::claim_ops(claims).and(counted))
             .await?;
         match committed {
-            CommitOutcome::Done(revision) => return Ok(created(stored, new, revision)),
+            CommitOutcome::Done(revision) => return Ok(create_result(stored, new, revision)),
             CommitOutcome::Changed(existing) => {
                 names += 1;
                 draft.name = None;
@@ -109,7 +109,7 @@ pub(crate) async fn store_new(
             CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
             CommitOutcome::Stale => {
                 stale += 1;
-                if stale == TRIES {
+                if stale == WRITE_ATTEMPTS_MAX {
                     return Err(Status::server_timeout(entry.name(), "create", 1));
                 }
             }
@@ -119,13 +119,13 @@ pub(crate) async fn store_new(
 
 /// Rejects the create if the kind's CRD is being deleted. Adds the CRD to `reads`, so that the transaction fails if it
 /// changes.
-fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads: &mut Reads) -> Result<(), Status> {
+fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads: &mut ReadSet) -> Result<(), Status> {
     let Some(by) = &request.kind.compiled.defined_by else { return Ok(()) };
     let registry = machinery.registry();
-    let entry = registry.stored(&by.group, &by.plural).ok_or_else(Status::no_such_path)?;
+    let entry = registry.find_storage_version(&by.group, &by.plural).ok_or_else(Status::no_such_path)?;
     let key = entry.key("", &by.name);
     let record = machinery.get_record(&key)?.ok_or_else(Status::no_such_path)?;
-    if object::read(&record.value)?.is_deleting() {
+    if object::decode_header(&record.value)?.is_deleting() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(Status::forbidden(request.kind.name(), meta::name(new), why));
     }
@@ -133,7 +133,7 @@ fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads
     Ok(())
 }
 
-fn created(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
+fn create_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
     WriteResult { kind: WriteKind::Create, stored, value: Some(value), revision }
 }
 
@@ -143,14 +143,14 @@ fn already_exists(request: &Request, name: &str, existing: &[u8], generated: boo
     } else {
         Status::already_exists(request.kind.name(), name)
     };
-    if object::read(existing).is_ok_and(|stored| stored.is_deleting()) {
+    if object::decode_header(existing).is_ok_and(|stored| stored.is_deleting()) {
         status.message = format!("object is being deleted: {}", status.message);
     }
     status
 }
 
 /// The state that stays the same when a create is retried, so that hooks are not called again.
-struct Draft {
+struct CreateRetryState {
     uid: String,
     created: WallTime,
     /// The random suffix for names that admission generates.
@@ -161,12 +161,12 @@ struct Draft {
 }
 
 /// Runs admission, preparation and validation on a new object. Returns the values allocated for it.
-async fn complete(
+async fn admit_and_validate(
     machinery: &Machinery,
     request: &Request,
     value: &mut Value,
-    draft: &mut Draft,
-    reads: &mut Reads,
+    draft: &mut CreateRetryState,
+    reads: &mut ReadSet,
     warnings: &mut Vec<String>,
 ) -> Result<Claims, Status> {
     let compiled = &request.kind.compiled;
@@ -208,9 +208,9 @@ async fn validate(
         errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
     }
     if !errors.is_empty() {
-        return Err(invalid(&request.kind, meta::name(value), &errors));
+        return Err(invalid_object_status(&request.kind, meta::name(value), &errors));
     }
-    machinery.guard(request, value, None)?;
+    machinery.check_escalation(request, value, None)?;
     warnings.extend(compiled.warnings(value, None));
     Ok(())
 }

@@ -12,7 +12,7 @@ use knarr_base::WallTime;
 use knarr_schema::FieldError;
 use knarr_schema::admission::Operation;
 use knarr_schema::behavior::{DeleteAction, Deletion};
-use knarr_schema::doc::Dependents;
+use knarr_schema::doc::DependentsPolicy;
 use knarr_schema::metadata::{FOREGROUND, ORPHAN};
 use knarr_store::Record;
 use knarr_value::Value;
@@ -26,7 +26,7 @@ use crate::status::{Resource, Status};
 use crate::verbs::list::{self, Selection};
 use crate::write::allocate;
 use crate::write::body;
-use crate::write::commit::{CommitOutcome, ExtraOps, Reads, TRIES, join_all};
+use crate::write::commit::{CommitOutcome, ExtraOps, ReadSet, WRITE_ATTEMPTS_MAX, join_all};
 use crate::write::meta;
 use crate::write::result::{WriteKind, WriteResult};
 
@@ -56,39 +56,39 @@ impl DeleteOptions {
         shown.preconditions = given.then(|| self.preconditions.clone());
     }
 
-    fn deletion(&self, now: WallTime) -> Deletion<'_> {
+    fn to_deletion(&self, now: WallTime) -> Deletion<'_> {
         let (orphan_dependents, propagation_policy) = (self.orphan_dependents, self.propagation_policy.as_deref());
         Deletion { orphan_dependents, propagation_policy, now }
     }
 }
 
 pub(crate) async fn delete(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
-    let options = options(machinery, request)?;
+    let options = parse_delete_options(machinery, request)?;
     let mut said = Vec::new();
     let entry = &request.kind;
     let written = delete_object(machinery, request, &request.namespace, &request.name, &options, &mut said).await?;
     let stored = machinery.to_request_version(request, written.stored).await?;
-    said.extend(warnings(request, &options));
+    said.extend(deletion_warnings(request, &options));
     let removed = written.kind == WriteKind::Remove;
     if !removed || entry.compiled.returns_deleted {
         // Return 202 if the client set `orphanDependents=false` and the deletion is still in progress.
         let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
-        return answer::object(machinery, request, code, &stored, written.revision, said);
+        return answer::object_response(machinery, request, code, &stored, written.revision, said);
     }
-    let value = object::with_metadata(entry, &stored, written.revision)?;
+    let value = object::decode_for_metadata(entry, &stored, written.revision)?;
     let status = Status::deleted(entry.name(), &request.name, meta::text(&value, "uid"));
-    Ok(answer::status(&status, request.accept, request.options.pretty, said))
+    Ok(answer::status_response(&status, request.accept, request.options.pretty, said))
 }
 
 /// The kind's warning for a deletion without a propagation policy.
-fn warnings(request: &Request, options: &DeleteOptions) -> Vec<String> {
+fn deletion_warnings(request: &Request, options: &DeleteOptions) -> Vec<String> {
     let warning = &request.kind.compiled.delete_warning;
     let open = options.orphan_dependents.is_none() && options.propagation_policy.is_none();
     if open && !warning.is_empty() { vec![warning.clone()] } else { Vec::new() }
 }
 
 /// Reads DeleteOptions from the body if there is one, else from the query.
-fn options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, Status> {
+fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, Status> {
     let query = &request.options;
     let mut dry_run = query.dry_run.clone();
     let mut options = DeleteOptions {
@@ -138,9 +138,9 @@ fn options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, St
         }
     }
     if !errors.is_empty() {
-        return Err(Status::invalid("meta.k8s.io", "DeleteOptions", "", body::causes(&errors)));
+        return Err(Status::invalid("meta.k8s.io", "DeleteOptions", "", body::to_causes(&errors)));
     }
-    let checked = body::write_options(Verb::Delete, &Options { dry_run, ..Options::default() }, false)?;
+    let checked = body::validate_write_options(Verb::Delete, &Options { dry_run, ..Options::default() }, false)?;
     options.dry_run = checked.dry_run;
     Ok(options)
 }
@@ -156,11 +156,11 @@ async fn delete_object(
     let entry = &request.kind;
     let key = entry.key(namespace, name);
     let mut current = machinery.get_record(&key)?;
-    for _ in 0..TRIES {
+    for _ in 0..WRITE_ATTEMPTS_MAX {
         let record = current.ok_or_else(|| Status::not_found(entry.name(), name))?;
-        let old = machinery.value(entry, &record).await?;
+        let old = machinery.decode_record(entry, &record).await?;
         check_preconditions(request, name, &old, &record, options)?;
-        let mut reads = Reads::of(request);
+        let mut reads = ReadSet::of(request);
         // Give admission a throwaway copy: it may reject a deletion, but not change the object.
         let mut looked_at = old.clone();
         let mut asked = request.clone();
@@ -171,12 +171,12 @@ async fn delete_object(
         machinery.validate_admission(&asked, Operation::Delete, &old, Some(&old), &mut reads)?;
         machinery.run_validating_webhooks(&asked, None, Some(&old), said).await?;
         let mut written = WriteResult::unchanged(&record);
-        let write = match plan(request, &old, options, machinery.clock.wall()) {
+        let write = match plan_deletion(request, &old, options, machinery.clock.wall()) {
             DeleteAction::Leave => None,
             DeleteAction::Remove => {
                 written.kind = WriteKind::Remove;
-                let counted = machinery.count(&asked, Operation::Delete, (None, Some(&old)), &mut reads)?;
-                Some((None, allocate::extra(allocate::release(machinery, request, &old)).and(counted)))
+                let counted = machinery.counter_ops(&asked, Operation::Delete, (None, Some(&old)), &mut reads)?;
+                Some((None, allocate::claim_ops(allocate::release(machinery, request, &old)).and(counted)))
             }
             DeleteAction::Mark(mut new) => {
                 meta::canonicalize(&mut new);
@@ -215,7 +215,7 @@ fn check_preconditions(
     // Kubernetes has two texts for these errors: one for kinds with special deletion, and one for all others, which
     // names the kind instead of the resource.
     let refused = |own: String, other: String| {
-        let deletion = options.deletion(WallTime(0));
+        let deletion = options.to_deletion(WallTime(0));
         if compiled.behavior().is_some_and(|behavior| behavior.delete(old, &deletion).is_some()) {
             return Status::conflict(request.kind.name(), name, format_args!("Precondition failed: {own}"));
         }
@@ -244,17 +244,17 @@ fn check_preconditions(
     Ok(())
 }
 
-fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) -> DeleteAction {
+fn plan_deletion(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) -> DeleteAction {
     let entry = &request.kind;
     let behavior = entry.compiled.behavior();
-    if let Some(going) = behavior.and_then(|behavior| behavior.delete(old, &options.deletion(now))) {
+    if let Some(going) = behavior.and_then(|behavior| behavior.delete(old, &options.to_deletion(now))) {
         return going;
     }
     let mut new = old.clone();
     let mut graceful = None;
     let asked = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     if let Some(granted) = behavior.and_then(|behavior| behavior.grace_seconds(old, asked)) {
-        match grace(old, asked, granted, now) {
+        match compute_grace_period(old, asked, granted, now) {
             Grace::Pending => return DeleteAction::Leave,
             Grace::None => {}
             Grace::Period { seconds, until } => {
@@ -305,7 +305,7 @@ enum Grace {
 }
 
 /// Computes the grace period like `rest.BeforeDelete`. `granted` is the kind's period for a first deletion.
-fn grace(old: &Value, asked: Option<i64>, granted: i64, now: WallTime) -> Grace {
+fn compute_grace_period(old: &Value, asked: Option<i64>, granted: i64, now: WallTime) -> Grace {
     let after = |at: WallTime, seconds: i64| {
         WallTime(at.0.saturating_add(seconds.saturating_mul(1_000_000)).min(CALENDAR_END.0))
     };
@@ -329,12 +329,12 @@ fn collector_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions)
     let policy = entry.compiled.dependents;
     let has = |finalizer: &str| meta::finalizers(old).any(|one| one == finalizer);
     let (orphan, foreground) = match (options.orphan_dependents, options.propagation_policy.as_deref()) {
-        _ if policy == Dependents::None => (false, false),
+        _ if policy == DependentsPolicy::None => (false, false),
         (Some(orphan), _) => (orphan, false),
         (None, Some(policy)) => (policy == "Orphan", policy == "Foreground"),
         // A finalizer on the object has priority over the kind's default.
         (None, None) if has(ORPHAN) || has(FOREGROUND) => (has(ORPHAN), !has(ORPHAN)),
-        (None, None) => (policy == Dependents::Orphan, false),
+        (None, None) => (policy == DependentsPolicy::Orphan, false),
     };
     let before: Vec<&str> = meta::finalizers(old).collect();
     let mut after: Vec<String> =
@@ -352,12 +352,12 @@ fn collector_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions)
 
 /// Deletes the selected objects, several at a time. Not atomic, as in Kubernetes. The response is the list before the
 /// deletion.
-pub(crate) async fn collection(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
+pub(crate) async fn delete_collection(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     list::check_options(&request.options, false)?;
     let selection = Selection::parse(request)?;
-    let options = options(machinery, request)?;
-    let listed = list::find(machinery, request, &selection).await?;
-    let mut warned = warnings(request, &options);
+    let options = parse_delete_options(machinery, request)?;
+    let listed = list::read_page(machinery, request, &selection).await?;
+    let mut warned = deletion_warnings(request, &options);
     for some in listed.records.chunks(CONCURRENT_DELETES) {
         let deletions: Vec<_> = some
             .iter()
@@ -370,7 +370,7 @@ pub(crate) async fn collection(machinery: &Machinery, request: &Request) -> Resu
             warned.extend(result?);
         }
     }
-    let mut response = answer::list(machinery, request, &listed.records, &listed.meta)?;
+    let mut response = answer::list_response(machinery, request, &listed.records, &listed.meta)?;
     if let Response::Whole { warnings: said, .. } = &mut response {
         said.extend(warned);
     }

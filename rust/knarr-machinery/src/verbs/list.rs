@@ -15,7 +15,7 @@ use crate::machinery::Machinery;
 use crate::registry::{INDEXED_FIELD, KindEntry};
 use crate::request::{Options, Request, Response};
 use crate::status::Status;
-use crate::verbs::continue_token::Continue;
+use crate::verbs::continue_token::ContinueToken;
 use crate::write::body;
 
 const LIST_TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
@@ -34,7 +34,7 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request) -> Result<Resp
         .get_record(&entry.key(&request.namespace, &request.name))?
         .ok_or_else(|| Status::not_found(entry.name(), &request.name))?;
     let stored = machinery.to_request_version(request, record.value.clone()).await?;
-    answer::object(machinery, request, 200, &stored, record.mod_revision, Vec::new())
+    answer::object_response(machinery, request, 200, &stored, record.mod_revision, Vec::new())
 }
 
 /// Parses a resourceVersion; the empty string is 0. The error has Go's message and names the field.
@@ -72,14 +72,14 @@ impl Selection {
             Some(_) => fields.rename_fields(|field| KindEntry::selector_to_stored(&request.kind.compiled, field)),
             None => fields,
         };
-        let mut name = fields.requires_equal("metadata.name").map(str::to_owned);
+        let mut name = fields.required_value("metadata.name").map(str::to_owned);
         if !request.name.is_empty() {
             if name.as_deref().is_some_and(|selected| selected != request.name) {
                 return Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"));
             }
             name = Some(request.name.to_string());
         }
-        let namespace = match fields.requires_equal("metadata.namespace") {
+        let namespace = match fields.required_value("metadata.namespace") {
             Some(namespace) if request.namespace.is_empty() => namespace.to_owned(),
             _ => request.namespace.to_string(),
         };
@@ -87,7 +87,7 @@ impl Selection {
     }
 
     /// Moves the label and field selectors into a new selection, leaving the name and namespace.
-    pub fn take_content(&mut self) -> Self {
+    pub fn take_selectors(&mut self) -> Self {
         Self { labels: std::mem::take(&mut self.labels), fields: std::mem::take(&mut self.fields), ..Self::default() }
     }
 
@@ -112,7 +112,7 @@ impl Selection {
                 Some(match field {
                     "metadata.name" => name.into(),
                     "metadata.namespace" => namespace.into(),
-                    field => object.stored.selectable(field),
+                    field => object.stored.selectable_value(field),
                 })
             })
     }
@@ -195,7 +195,7 @@ pub(crate) fn check_options(options: &Options, watch: bool) -> Result<(), Status
     if errors.is_empty() {
         Ok(())
     } else {
-        Err(Status::invalid("meta.k8s.io", "ListOptions", "", body::causes(&errors)))
+        Err(Status::invalid("meta.k8s.io", "ListOptions", "", body::to_causes(&errors)))
     }
 }
 
@@ -209,35 +209,41 @@ pub(crate) async fn list(machinery: &Machinery, request: &Request) -> Result<Res
     check_options(&request.options, false)?;
     let selection = Selection::parse(request)?;
     if request.kind.webhook_converted().is_some() {
-        let listed = find(machinery, request, &selection).await?;
-        return answer::list(machinery, request, &listed.records, &listed.meta);
+        let listed = read_page(machinery, request, &selection).await?;
+        return answer::list_response(machinery, request, &listed.records, &listed.meta);
     }
-    let plan = plan(machinery, request, &selection).await?;
-    if let Some(mut items) = answer::Items::of(request) {
+    let plan = plan_list(machinery, request, &selection).await?;
+    if let Some(mut items) = answer::JsonListWriter::for_request(request) {
         let everything = selection.selects_all() && plan.at.is_none() && plan.limit == 0 && plan.only.is_none();
         if everything && items.has_full_objects() {
             let (parts, range) = ((&*machinery.store, &*machinery.hub), (&plan.from, &plan.to));
-            if let Some((kept, revision)) = machinery.lists.items(parts, &request.kind, range, machinery.second())? {
+            if let Some((kept, revision)) =
+                machinery.lists.items(parts, &request.kind, range, machinery.now_seconds())?
+            {
                 return Ok(items.finish_with(&ListMeta { revision, ..ListMeta::default() }, kept));
             }
         }
-        let meta = read(machinery, &request.kind, &selection, &plan, &mut |_, record| items.push(record))?;
+        let meta = visit_selected(machinery, &request.kind, &selection, &plan, &mut |_, record| items.push(record))?;
         return Ok(items.finish(&meta));
     }
-    let listed = collect(machinery, &request.kind, &selection, &plan)?;
-    answer::list(machinery, request, &listed.records, &listed.meta)
+    let listed = collect_page(machinery, &request.kind, &selection, &plan)?;
+    answer::list_response(machinery, request, &listed.records, &listed.meta)
 }
 
 /// Reads the selected objects of a list: one page if there is a limit.
-pub(crate) async fn find(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<ListPage, Status> {
-    let plan = plan(machinery, request, selection).await?;
+pub(crate) async fn read_page(
+    machinery: &Machinery,
+    request: &Request,
+    selection: &Selection,
+) -> Result<ListPage, Status> {
+    let plan = plan_list(machinery, request, selection).await?;
     let entry = &request.kind;
     if entry.webhook_converted().is_none() {
-        return collect(machinery, entry, selection, &plan);
+        return collect_page(machinery, entry, selection, &plan);
     }
     // Labels and fields may differ between versions, so objects are selected after their conversion. A page with a selector
     // may thus have fewer objects than its limit.
-    let mut listed = collect(machinery, entry, &Selection::default(), &plan)?;
+    let mut listed = collect_page(machinery, entry, &Selection::default(), &plan)?;
     if let Some(name) = &selection.name {
         listed.records.retain(|(key, _)| entry.split_key(key).1 == name);
     }
@@ -250,7 +256,7 @@ pub(crate) async fn find(machinery: &Machinery, request: &Request, selection: &S
 }
 
 /// Where a list starts, and at which revision it reads.
-struct Plan {
+struct ListPlan {
     from: Bytes,
     to: Bytes,
     at: Option<Revision>,
@@ -259,10 +265,10 @@ struct Plan {
     limit: usize,
     /// The object's key, if the list selects a single object by name.
     only: Option<Bytes>,
-    continued: Option<Continue>,
+    continued: Option<ContinueToken>,
 }
 
-async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<Plan, Status> {
+async fn plan_list(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<ListPlan, Status> {
     let options = &request.options;
     let wanted = parse_revision(&options.resource_version)
         .map_err(|why| Status::bad_request(format!("invalid resource version: {why}")))?;
@@ -272,7 +278,7 @@ async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -
     let at;
     let mut continued = None;
     if !options.continue_token.is_empty() {
-        let token = Continue::decode(&options.continue_token)?;
+        let token = ContinueToken::decode(&options.continue_token)?;
         if !matches!(options.resource_version.as_str(), "" | "0") {
             return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
@@ -294,12 +300,17 @@ async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -
     }
     let named = !(selection.namespace.is_empty() && entry.compiled.namespaced);
     let only = selection.name.as_ref().filter(|_| named).map(|name| entry.key(&selection.namespace, name));
-    Ok(Plan { from, to, at, at_least: Revision(wanted), limit, only, continued })
+    Ok(ListPlan { from, to, at, at_least: Revision(wanted), limit, only, continued })
 }
 
-fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan: &Plan) -> Result<ListPage, Status> {
+fn collect_page(
+    machinery: &Machinery,
+    entry: &KindEntry,
+    selection: &Selection,
+    plan: &ListPlan,
+) -> Result<ListPage, Status> {
     let mut records = Vec::new();
-    let meta = read(machinery, entry, selection, plan, &mut |key, record| {
+    let meta = visit_selected(machinery, entry, selection, plan, &mut |key, record| {
         records.push((key.clone(), Arc::clone(record)));
         Ok(())
     })?;
@@ -309,18 +320,18 @@ fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan
 /// Receives each selected record. It must only copy the record, because writers may be waiting for the lock.
 type Visitor<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> Result<(), Status> + 'a;
 
-fn read(
+fn visit_selected(
     machinery: &Machinery,
     entry: &KindEntry,
     selection: &Selection,
-    plan: &Plan,
+    plan: &ListPlan,
     take: &mut Visitor<'_>,
 ) -> Result<ListMeta, Status> {
     let store = &machinery.store;
     if let Some(key) = &plan.only {
         let revision = plan.at.unwrap_or_else(|| store.revision(KeySpace::Cluster));
         let record = store.get(KeySpace::Cluster, key, Some(revision));
-        let record = record.map_err(|error| read_status(machinery, entry, plan, &error))?;
+        let record = record.map_err(|error| read_error_status(machinery, entry, plan, &error))?;
         if let Some(record) = record.filter(|record| selection.matches(entry, key, record)) {
             take(key, &record)?;
         }
@@ -361,7 +372,7 @@ fn read(
     } else {
         store.visit(KeySpace::Cluster, &plan.from, &plan.to, plan.at, &mut select)
     };
-    let revision = visited.map_err(|error| read_status(machinery, entry, plan, &error))?;
+    let revision = visited.map_err(|error| read_error_status(machinery, entry, plan, &error))?;
     failed?;
     let mut meta = ListMeta { revision, ..ListMeta::default() };
     if let (true, Some(last)) = (more, last) {
@@ -372,7 +383,7 @@ fn read(
         let total = if all { carried.or_else(|| of_range().and_then(|count| i64::try_from(count).ok())) } else { None };
         let left = total.map(|total| total.saturating_sub(taken as i64)).filter(|left| *left > 0);
         let start = format!("{}\0", entry.text_after_prefix(&last));
-        meta.continue_token = Continue { revision: revision.0 as i64, start, left }.encode();
+        meta.continue_token = ContinueToken { revision: revision.0 as i64, start, left }.encode();
         meta.remaining = left;
     }
     Ok(meta)
@@ -384,11 +395,11 @@ fn read_by_index(
     machinery: &Machinery,
     entry: &KindEntry,
     selection: &Selection,
-    plan: &Plan,
+    plan: &ListPlan,
     take: &mut Visitor<'_>,
 ) -> Result<Option<Revision>, Status> {
     // An empty value cannot use the index, which omits objects without a node.
-    let value = selection.fields.requires_equal(INDEXED_FIELD).filter(|value| !value.is_empty());
+    let value = selection.fields.required_value(INDEXED_FIELD).filter(|value| !value.is_empty());
     let (Some(value), None, None) = (value, &plan.at, &plan.continued) else {
         return Ok(None);
     };
@@ -401,7 +412,7 @@ fn read_by_index(
     }
     for key in keys {
         let record = machinery.store.get(KeySpace::Cluster, &key, Some(revision));
-        let record = record.map_err(|error| read_status(machinery, entry, plan, &error))?;
+        let record = record.map_err(|error| read_error_status(machinery, entry, plan, &error))?;
         if let Some(record) = record.filter(|record| selection.matches(entry, &key, record)) {
             take(&key, &record)?;
         }
@@ -410,12 +421,12 @@ fn read_by_index(
 }
 
 /// Converts a store error to a Status. If a paged list's revision was compacted, adds a token to continue.
-fn read_status(machinery: &Machinery, entry: &KindEntry, plan: &Plan, error: &StoreError) -> Status {
+fn read_error_status(machinery: &Machinery, entry: &KindEntry, plan: &ListPlan, error: &StoreError) -> Status {
     match (error, &plan.continued) {
         (StoreError::Compacted { .. }, Some(_)) => {
             let mut status = Status::expired(CONTINUE_TOO_OLD);
             let start = entry.text_after_prefix(&plan.from);
-            status.continue_token = Continue { revision: -1, start, left: None }.encode();
+            status.continue_token = ContinueToken { revision: -1, start, left: None }.encode();
             status
         }
         (StoreError::Compacted { .. }, None) => Status::expired(LIST_TOO_OLD),

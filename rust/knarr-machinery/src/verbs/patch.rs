@@ -11,5 +11,5 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request) -> Result<Re
     let (patch, options) = parse(machinery, request)?;
     let mut warnings = Vec::new();
     let written = update::write(machinery, request, &Source::Patch(patch), options, &mut warnings).await?;
-    answer::written(machinery, request, written, warnings).await
+    answer::write_response(machinery, request, written, warnings).await
 }

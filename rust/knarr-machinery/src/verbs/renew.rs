@@ -23,9 +23,9 @@ use crate::machinery::Machinery;
 use crate::request::{Encoding, Request, Response};
 use crate::reserve::UNMETERED_BYTES_MAX;
 use crate::status::Status;
-use crate::write::admit::admission;
+use crate::write::admit::admission_request;
 use crate::write::body;
-use crate::write::commit::Reads;
+use crate::write::commit::ReadSet;
 use crate::write::result::{WriteKind, WriteResult};
 
 /// Returns the offset of the string value of each JSON field with this name.
@@ -46,7 +46,7 @@ fn is_canonical_time(time: &str) -> bool {
 }
 
 /// Tries the fast path. Returns None if the update must take the normal path.
-pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Option<Response>, Status> {
+pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -> Result<Option<Response>, Status> {
     let entry = &request.kind;
     if entry.compiled.heartbeat_path.is_empty() {
         return Ok(None);
@@ -59,7 +59,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let Some(known) = machinery.renewals.find(&key).filter(|known| known.matches_request(request)) else {
         return Ok(None);
     };
-    let Some((revision, time)) = known.read(&request.body) else { return Ok(None) };
+    let Some((revision, time)) = known.extract_revision_and_time(&request.body) else { return Ok(None) };
     let Some(record) = machinery.get_record(&key)? else { return Ok(None) };
     let expected = record.mod_revision;
     let renewed = known.renewed_at..known.renewed_at + time.len();
@@ -100,7 +100,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
             machinery.renewals.count.fetch_add(1, Ordering::Relaxed);
             let written =
                 WriteResult { kind: WriteKind::Update, stored: next, value: None, revision: outcome.revision };
-            answer::written(machinery, request, written, Vec::new()).await.map(Some)
+            answer::write_response(machinery, request, written, Vec::new()).await.map(Some)
         }
         // Leave a conflict or an oversized write to the normal path, which reports it.
         Ok(_) | Err(StoreError::TooLarge { .. }) => Ok(None),
@@ -109,13 +109,13 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
 }
 
 /// Remembers an update from the normal path, if the next one may differ only in its time.
-pub(crate) fn remember(machinery: &Machinery, request: &Request, written: &WriteResult, warnings: &[String]) {
+pub(crate) fn cache_template(machinery: &Machinery, request: &Request, written: &WriteResult, warnings: &[String]) {
     if request.kind.compiled.heartbeat_path.is_empty() || !warnings.is_empty() {
         return;
     }
     if let Some(known) = build_template(machinery, request, written) {
         let key = request.kind.key(&request.namespace, &request.name);
-        machinery.renewals.keep(key, known);
+        machinery.renewals.put(key, known);
     }
 }
 
@@ -130,7 +130,7 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
         && entry.compiled.hooks.is_empty()
         && request.subresource.is_empty()
         && request.options.dry_run.is_empty()
-        && body::encoding(&request.content_type).is_ok_and(|encoding| encoding == Encoding::Json)
+        && body::body_encoding(&request.content_type).is_ok_and(|encoding| encoding == Encoding::Json)
         && !stored::decode(&written.stored).ok()?.is_deleting();
     if !simple || !is_last_owner(&entry.compiled, request, value) {
         return None;
@@ -159,7 +159,7 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
         revision_first: at[0] < at[1],
         renewed_at,
         owned_at,
-        reads: reads(machinery, request, value, written.revision)?,
+        reads: admission_read_set(machinery, request, value, written.revision)?,
         revision: AtomicU64::new(written.revision.0),
     })
 }
@@ -186,16 +186,16 @@ fn is_last_owner(compiled: &CompiledKind, request: &Request, value: &Value) -> b
 
 /// The objects that admission reads, as they were when the update was written at `revision`. None: they have changed
 /// since, or admission reads all objects of a kind. The amounts in counters do not depend on the field.
-fn reads(
+fn admission_read_set(
     machinery: &Machinery,
     request: &Request,
     value: &Value,
     revision: Revision,
 ) -> Option<Vec<(Bytes, Revision)>> {
-    let admission = admission(request, Operation::Update, Some(value), "");
-    let mut reads = Reads::default();
+    let admission = admission_request(request, Operation::Update, Some(value), "");
+    let mut reads = ReadSet::default();
     for pass in [Pass::Mutate, Pass::Validate, Pass::Warn] {
-        machinery.find_reads(pass, &admission, request, value, &mut reads).ok()?;
+        machinery.read_for_admission(pass, &admission, request, value, &mut reads).ok()?;
     }
     let settled = reads.ranges.is_empty() && reads.keys.iter().all(|(_, of)| *of < revision);
     settled.then_some(reads.keys)

@@ -38,7 +38,7 @@ fn scale_response(
         let body = knarr_value::protobuf::wrap(SCALE_VERSION, "Scale", &message);
         return Ok(answer::complete_response(code, object::PROTOBUF, body, warnings));
     }
-    let body = object::text(scale, request.accept.encoding, request.options.pretty);
+    let body = object::encode_text(scale, request.accept.encoding, request.options.pretty);
     Ok(answer::complete_response(code, object::content_type(request.accept.encoding), body, warnings))
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleD
     let record = machinery
         .get_record(&entry.key(&request.namespace, &request.name))?
         .ok_or_else(|| Status::not_found(entry.name(), &request.name))?;
-    let object = machinery.value(entry, &record).await?;
+    let object = machinery.decode_record(entry, &record).await?;
     let replicas: Vec<&str> = scale.spec_replicas.split('.').collect();
     if entry.compiled.custom.is_some() && object.path(&replicas).is_none() {
         let path = knarr_schema::error::quote(&format!(".{}", scale.spec_replicas));
@@ -58,12 +58,12 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleD
 }
 
 pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
-    let options = body::write_options(Verb::Update, &request.options, false)?;
+    let options = body::validate_write_options(Verb::Update, &request.options, false)?;
     let body = body::decode_typed(machinery, SCALE, "Scale", &request.body, &request.content_type)?;
     machinery.audit_body(crate::RequestBody::Object { api_version: "autoscaling/v1", kind: "Scale", object: &body });
     meta::check_name(&body, &request.name)?;
     let tracked = ScaleUpdate::new(machinery, request, scale)?;
-    let change = move |old: &Value| tracked.scaled(old, |_| Ok(body.clone()));
+    let change = move |old: &Value| tracked.apply_change(old, |_| Ok(body.clone()));
     write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
 }
 
@@ -80,7 +80,7 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
             let mut live = scale_of(&paths, old);
             copy_owners_to_scale(&paths, old, &mut live);
             let applied = patch.apply(Schema::new(&types, id), &live, &manager, force, clock.wall())?;
-            let mut new = scaled(&paths, old, &applied)?;
+            let mut new = with_replicas_from(&paths, old, &applied)?;
             copy_owners_to_parent(&paths, &api_version, &applied, &mut new);
             Ok(new)
         };
@@ -88,7 +88,7 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
     }
     let tracked = ScaleUpdate::new(machinery, request, scale)?;
     let change = move |old: &Value| {
-        tracked.scaled(old, |live| {
+        tracked.apply_change(old, |live| {
             let strategic = |doc, patch| knarr_schema::patch::strategic(&types, id, doc, patch);
             Ok(patch.patch_document(live, strategic)?.0)
         })
@@ -120,11 +120,11 @@ impl ScaleUpdate {
     }
 
     /// Applies `change` to the object's Scale, and returns the object with the new replicas and owners.
-    fn scaled(&self, old: &Value, change: impl Fn(&Value) -> Result<Value, Status>) -> Result<Value, Status> {
+    fn apply_change(&self, old: &Value, change: impl Fn(&Value) -> Result<Value, Status>) -> Result<Value, Status> {
         let mut live = scale_of(&self.paths, old);
         copy_owners_to_scale(&self.paths, old, &mut live);
         let wanted = change(&live)?;
-        let mut new = scaled(&self.paths, old, &wanted)?;
+        let mut new = with_replicas_from(&self.paths, old, &wanted)?;
         if live.path(&["metadata", "managedFields"]).is_some() {
             let mut after = live.clone();
             after.set_path(&["spec"], wanted.get("spec").cloned().unwrap_or_default());
@@ -137,7 +137,7 @@ impl ScaleUpdate {
 }
 
 /// Returns the object with the Scale's replicas, and its uid and resourceVersion as preconditions.
-fn scaled(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status> {
+fn with_replicas_from(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status> {
     let name = meta::name(old);
     let replicas = match scale.path(&["spec", "replicas"]) {
         None | Some(Value::Null) => 0,
@@ -257,6 +257,6 @@ async fn write(
     let mut warnings = Vec::new();
     let written = update::write(machinery, request, &source, options, &mut warnings).await?;
     let stored = machinery.to_request_version(request, written.stored).await?;
-    let object = object::value_of(&request.kind, &stored, written.revision)?;
+    let object = object::decode_object(&request.kind, &stored, written.revision)?;
     scale_response(machinery, request, 200, &scale_of(scale, &object), warnings)
 }

@@ -18,7 +18,7 @@ use crate::verbs::patch;
 use crate::verbs::scale;
 use crate::verbs::update;
 use crate::write::body;
-use crate::write::commit::{self, CommitOutcome, ExtraOps, Reads, TRIES, refusal_status};
+use crate::write::commit::{self, CommitOutcome, ExtraOps, ReadSet, WRITE_ATTEMPTS_MAX, refusal_status};
 use crate::write::meta;
 use crate::write::webhooks::Subject;
 
@@ -55,7 +55,7 @@ pub(crate) async fn create(
     entry: &KindEntry,
     subresource: &str,
 ) -> Result<Response, Status> {
-    let options = body::write_options(Verb::Create, &request.options, false)?;
+    let options = body::validate_write_options(Verb::Create, &request.options, false)?;
     let info = entry.compiled.subresource(subresource).ok_or_else(Status::no_such_path)?;
     let types = &machinery.types;
     let id = types.kind(&info.group, &info.version, &info.kind);
@@ -80,10 +80,11 @@ pub(crate) async fn create(
     if options.dry_run {
         machinery.barrier().await?;
     }
-    let warnings = machinery.review_created(entry, subresource, &request.user, &request.options, &mut body).await?;
-    let changed = machinery.change(entry, subresource, &body, request.options.term, options.dry_run).await;
+    let warnings =
+        machinery.admit_subresource_create(entry, subresource, &request.user, &request.options, &mut body).await?;
+    let changed = machinery.apply_subresource(entry, subresource, &body, request.options.term, options.dry_run).await;
     changed.map_err(|status| status.with_warnings(&warnings))?;
-    Ok(answer::status(&Status::created(), request.accept, request.options.pretty, warnings))
+    Ok(answer::status_response(&Status::created(), request.accept, request.options.pretty, warnings))
 }
 
 impl Machinery {
@@ -100,7 +101,7 @@ impl Machinery {
         user: &Arc<User>,
         bodies: Vec<Value>,
     ) -> BoxFuture<Vec<Result<(), Status>>> {
-        let Some(entry) = self.registry().stored(group, plural).cloned() else {
+        let Some(entry) = self.registry().find_storage_version(group, plural).cloned() else {
             return Box::pin(std::future::ready(bodies.iter().map(|_| Err(Status::no_such_path())).collect()));
         };
         let all = bodies
@@ -108,8 +109,10 @@ impl Machinery {
             .map(|mut body| {
                 let (machinery, entry, user) = (Arc::clone(self), Arc::clone(&entry), Arc::clone(user));
                 let one: BoxFuture<Result<(), Status>> = Box::pin(async move {
-                    machinery.review_created(&entry, subresource, &user, &Options::default(), &mut body).await?;
-                    machinery.change(&entry, subresource, &body, Some(term), false).await
+                    machinery
+                        .admit_subresource_create(&entry, subresource, &user, &Options::default(), &mut body)
+                        .await?;
+                    machinery.apply_subresource(&entry, subresource, &body, Some(term), false).await
                 });
                 one
             })
@@ -118,7 +121,7 @@ impl Machinery {
     }
 
     /// Asks webhooks and policies about the creation of a subresource. Returns warnings.
-    async fn review_created(
+    async fn admit_subresource_create(
         &self,
         entry: &KindEntry,
         subresource: &str,
@@ -127,7 +130,7 @@ impl Machinery {
         body: &mut Value,
     ) -> Result<Vec<String>, Status> {
         let compiled = &entry.compiled;
-        if !self.is_reviewed(&compiled.group, &compiled.plural) {
+        if !self.has_webhooks_or_policies(&compiled.group, &compiled.plural) {
             return Ok(Vec::new());
         }
         let info = compiled.subresource(subresource).ok_or_else(Status::no_such_path)?;
@@ -150,7 +153,7 @@ impl Machinery {
     }
 
     /// Applies a created subresource, such as a Binding, to its parent object.
-    async fn change(
+    async fn apply_subresource(
         &self,
         entry: &KindEntry,
         subresource: &str,
@@ -161,11 +164,11 @@ impl Machinery {
         let name = meta::name(body);
         let refuse = |refusal| refusal_status(entry, subresource, name, refusal);
         let behavior = entry.compiled.behavior().ok_or_else(Status::no_such_path)?;
-        let reads = Reads { term, ..Reads::default() };
+        let reads = ReadSet { term, ..ReadSet::default() };
         let key = entry.key(meta::text(body, "namespace"), name);
-        for _ in 0..TRIES {
+        for _ in 0..WRITE_ATTEMPTS_MAX {
             let record = self.get_record(&key)?.ok_or_else(|| Status::not_found(entry.name(), name))?;
-            let mut object = object::value(entry, &record)?;
+            let mut object = object::decode_record(entry, &record)?;
             behavior
                 .create_subresource(subresource, body, &mut object, &self.types, self.clock.wall())
                 .map_err(refuse)?;

@@ -19,7 +19,7 @@ use crate::verbs::{create, renew};
 use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body::{self, WriteOptions};
-use crate::write::commit::{self, CommitOutcome, Reads, TRIES, invalid};
+use crate::write::commit::{self, CommitOutcome, ReadSet, WRITE_ATTEMPTS_MAX, invalid_object_status};
 use crate::write::meta;
 use crate::write::patch::Patch;
 use crate::write::result::{WriteKind, WriteResult};
@@ -37,22 +37,22 @@ pub(crate) enum Source {
 }
 
 pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
-    if let Some(renewed) = renew::renew(machinery, request).await? {
+    if let Some(renewed) = renew::try_fast_renewal(machinery, request).await? {
         return Ok(renewed);
     }
-    let options = body::write_options(Verb::Update, &request.options, false)?;
+    let options = body::validate_write_options(Verb::Update, &request.options, false)?;
     let entry = &request.kind;
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let mut value = object.value;
-    entry.compiled.default(&mut value);
+    entry.compiled.apply_defaults(&mut value);
     machinery.audit_object(entry, &value);
     meta::ensure_namespace(entry, &request.namespace, &mut value)?;
     meta::check_name(&value, &request.name)?;
     let mut warnings = object.warnings;
     warnings.extend(meta::dedup_owners(&mut value));
     let written = write(machinery, request, &Source::Body(value), options, &mut warnings).await?;
-    renew::remember(machinery, request, &written, &warnings);
-    answer::written(machinery, request, written, warnings).await
+    renew::cache_template(machinery, request, &written, &warnings);
+    answer::write_response(machinery, request, written, warnings).await
 }
 
 /// Writes a new state, and retries until the decision is based on the stored state. If the new state names its
@@ -64,11 +64,11 @@ pub(crate) async fn write(
     options: WriteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
-    let written = retry(machinery, request, source, options, warnings).await;
+    let written = write_with_retries(machinery, request, source, options, warnings).await;
     written.map_err(|status| status.with_warnings(warnings))
 }
 
-async fn retry(
+async fn write_with_retries(
     machinery: &Machinery,
     request: &Request,
     source: &Source,
@@ -80,10 +80,10 @@ async fn retry(
     let said = warnings.len();
     let mut asked = HookCache::default();
     let mut current = machinery.get_record(&key)?;
-    for _ in 0..TRIES {
+    for _ in 0..WRITE_ATTEMPTS_MAX {
         warnings.truncate(said);
         let Some(record) = current else {
-            match create_instead(machinery, request, source, options, warnings).await {
+            match create_missing(machinery, request, source, options, warnings).await {
                 // Another request has created the object meanwhile, so update it.
                 Err(status) if status.reason == "AlreadyExists" && !options.dry_run => {
                     current = machinery.get_record(&key)?;
@@ -92,20 +92,20 @@ async fn retry(
                 result => return result,
             }
         };
-        match attempt(machinery, request, source, options, &record, (&mut asked, warnings)).await? {
-            Attempt::Written(written) => return Ok(written),
-            Attempt::Unwritten(written) => match machinery.newer_record(&key, &record).await? {
+        match try_update(machinery, request, source, options, &record, (&mut asked, warnings)).await? {
+            AttemptOutcome::Written(written) => return Ok(written),
+            AttemptOutcome::Unwritten(written) => match machinery.newer_record(&key, &record).await? {
                 None => return Ok(written),
                 Some(now) => current = now,
             },
-            Attempt::Changed(now) => current = now,
-            Attempt::Stale => current = machinery.get_record(&key)?,
+            AttemptOutcome::Changed(now) => current = now,
+            AttemptOutcome::Stale => current = machinery.get_record(&key)?,
         }
     }
     Err(Status::modified(entry.name(), &request.name))
 }
 
-async fn create_instead(
+async fn create_missing(
     machinery: &Machinery,
     request: &Request,
     source: &Source,
@@ -129,7 +129,7 @@ async fn create_instead(
             machinery.update_managed_fields(entry, None, value, &manager).await
         }
         Source::Patch(patch) if patch.is_apply() => {
-            let mut value = patch.applied(machinery, request, &Value::default(), options, warnings).await?;
+            let mut value = patch.apply_and_decode(machinery, request, &Value::default(), options, warnings).await?;
             meta::ensure_namespace(entry, &request.namespace, &mut value)?;
             meta::check_name(&value, &request.name)?;
             let uid = meta::text(&value, "uid");
@@ -151,7 +151,7 @@ async fn create_instead(
     create::store_new(machinery, request, value, options.dry_run, warnings).await
 }
 
-enum Attempt {
+enum AttemptOutcome {
     Written(WriteResult),
     /// Nothing had to be written, or it was a dry run.
     Unwritten(WriteResult),
@@ -159,23 +159,23 @@ enum Attempt {
     Stale,
 }
 
-async fn attempt(
+async fn try_update(
     machinery: &Machinery,
     request: &Request,
     source: &Source,
     options: WriteOptions,
     record: &Record,
     (asked, warnings): (&mut HookCache, &mut Vec<String>),
-) -> Result<Attempt, Status> {
+) -> Result<AttemptOutcome, Status> {
     let entry = &request.kind;
     let compiled = &entry.compiled;
-    let old = machinery.value(entry, record).await?;
+    let old = machinery.decode_record(entry, record).await?;
     let (mut new, owned) = match source {
         Source::Body(value) => (value.clone(), false),
         Source::Patch(patch) if patch.is_apply() => {
-            (patch.applied(machinery, request, &old, options, warnings).await?, true)
+            (patch.apply_and_decode(machinery, request, &old, options, warnings).await?, true)
         }
-        Source::Patch(patch) => (patch.patched(machinery, request, &old, options, warnings)?, false),
+        Source::Patch(patch) => (patch.patch_and_decode(machinery, request, &old, options, warnings)?, false),
         Source::Applied(change) => (change(&old)?, true),
     };
     if matches!(source, Source::Patch(_)) {
@@ -189,7 +189,7 @@ async fn attempt(
         let manager = Manager::new(request.options.manager(), request.subresource.clone(), entry.api_version.clone());
         new = machinery.update_managed_fields(entry, Some(&old), new, &manager).await;
     }
-    let mut reads = Reads::of(request);
+    let mut reads = ReadSet::of(request);
     let suffix = meta::generated_name(machinery, "");
     machinery.admit(request, Operation::Update, &mut new, Some(&old), &suffix, &mut reads)?;
     let (step, verb) = (HookSteps::MUTATE, Verb::Update);
@@ -212,40 +212,40 @@ async fn attempt(
         // The update deletes the object from the store. The client still gets the state that it wrote, with the
         // previous revision.
         let stored = machinery.to_stored(entry, &new).await?;
-        let released = allocate::extra(allocate::release(machinery, request, &new));
-        let counted = machinery.count(request, Operation::Delete, (None, Some(&old)), &mut reads)?;
-        let written = updated(stored, new, record.mod_revision);
+        let released = allocate::claim_ops(allocate::release(machinery, request, &new));
+        let counted = machinery.counter_ops(request, Operation::Delete, (None, Some(&old)), &mut reads)?;
+        let written = update_result(stored, new, record.mod_revision);
         if options.dry_run {
-            return Ok(Attempt::Unwritten(written));
+            return Ok(AttemptOutcome::Unwritten(written));
         }
         let done = machinery.commit(&key, record.mod_revision, None, &reads, released.and(counted)).await?;
         return Ok(match done {
-            CommitOutcome::Done(_) => Attempt::Written(written),
-            CommitOutcome::Changed(now) => Attempt::Changed(now),
-            CommitOutcome::Stale => Attempt::Stale,
+            CommitOutcome::Done(_) => AttemptOutcome::Written(written),
+            CommitOutcome::Changed(now) => AttemptOutcome::Changed(now),
+            CommitOutcome::Stale => AttemptOutcome::Stale,
             CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
         });
     }
     let stored = machinery.to_stored(entry, &new).await?;
     if stored::has_same_content(&record.value, &stored) {
-        return Ok(Attempt::Unwritten(WriteResult::unchanged(record)));
+        return Ok(AttemptOutcome::Unwritten(WriteResult::unchanged(record)));
     }
-    let counted = machinery.count(request, Operation::Update, (Some(&new), Some(&old)), &mut reads)?;
+    let counted = machinery.counter_ops(request, Operation::Update, (Some(&new), Some(&old)), &mut reads)?;
     if options.dry_run {
-        return Ok(Attempt::Unwritten(updated(stored, new, record.mod_revision)));
+        return Ok(AttemptOutcome::Unwritten(update_result(stored, new, record.mod_revision)));
     }
     let (stored, committed) = machinery
-        .put(entry, &key, record.mod_revision, (&mut new, stored), &reads, allocate::extra(claims).and(counted))
+        .put(entry, &key, record.mod_revision, (&mut new, stored), &reads, allocate::claim_ops(claims).and(counted))
         .await?;
     Ok(match committed {
-        CommitOutcome::Done(revision) => Attempt::Written(updated(stored, new, revision)),
-        CommitOutcome::Changed(now) => Attempt::Changed(now),
-        CommitOutcome::Stale => Attempt::Stale,
+        CommitOutcome::Done(revision) => AttemptOutcome::Written(update_result(stored, new, revision)),
+        CommitOutcome::Changed(now) => AttemptOutcome::Changed(now),
+        CommitOutcome::Stale => AttemptOutcome::Stale,
         CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
     })
 }
 
-fn updated(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
+fn update_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
     WriteResult { kind: WriteKind::Update, stored, value: Some(value), revision }
 }
 
@@ -264,7 +264,7 @@ fn check_identity(
         // A different uid is a failed precondition in an update, but a change of an immutable field in a patch.
         if matches!(source, Source::Patch(_)) {
             let error = FieldError::invalid("metadata.uid", uid, "field is immutable");
-            return Err(invalid(entry, &request.name, &[error]));
+            return Err(invalid_object_status(entry, &request.name, &[error]));
         }
         return Err(uid_mismatch(request, uid, stored_uid));
     }
@@ -331,7 +331,7 @@ fn keep_system_fields(request: &Request, new: &mut Value, old: &Value) -> Result
             },
         }
     }
-    if errors.is_empty() { Ok(()) } else { Err(invalid(&request.kind, &request.name, &errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(invalid_object_status(&request.kind, &request.name, &errors)) }
 }
 
 async fn validate(
@@ -351,9 +351,9 @@ async fn validate(
         errors.extend(machinery.call_hook(request, step, Verb::Update, new, Some(old), (asked, warnings)).await?);
     }
     if !errors.is_empty() {
-        return Err(invalid(&request.kind, &request.name, &errors));
+        return Err(invalid_object_status(&request.kind, &request.name, &errors));
     }
-    machinery.guard(request, new, Some(old))?;
+    machinery.check_escalation(request, new, Some(old))?;
     if main {
         warnings.extend(compiled.warnings(new, Some(old)));
     }

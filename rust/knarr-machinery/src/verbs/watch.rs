@@ -6,12 +6,12 @@ use std::time::Duration;
 use knarr_base::Revision;
 use knarr_store::StoreError;
 use knarr_value::Str;
-use knarr_watch::{ChangedFields, Initial, WatchSpec, owner};
+use knarr_watch::{ChangedFields, InitialObjects, WatchSpec, hash_user};
 
 use crate::conversion::WatchConverter;
 use crate::encode::frames;
 use crate::encode::object;
-use crate::encode::table::Include;
+use crate::encode::table::IncludeObject;
 use crate::machinery::Machinery;
 use crate::request::{Encoding, Form, Options, Request, Response};
 use crate::status::Status;
@@ -27,8 +27,8 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     let mut selection = Selection::parse(request)?;
     let changed = changed_fields(request)?;
     let from = list::parse_revision(&options.resource_version).map_err(Status::plain_internal)?;
-    let include = Include::parse(&options.include_object)?;
-    let (encoding, first_encoding) = frames::register(machinery, &request.kind, request.accept, include);
+    let include = IncludeObject::parse(&options.include_object)?;
+    let (encoding, first_encoding) = frames::register_encodings(machinery, &request.kind, request.accept, include);
     let timeout = match options.timeout_seconds {
         Some(seconds) if seconds > 0 => seconds as u64,
         _ => TIMEOUT_SECONDS_MIN + machinery.random() % TIMEOUT_SECONDS_MIN,
@@ -40,9 +40,9 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     // that.
     let with_initial = options.send_initial_events.unwrap_or(from == 0);
     let (from, initial) = if with_initial {
-        let listed = initial(machinery, request, &selection).await?;
+        let listed = list_initial_objects(machinery, request, &selection).await?;
         let bookmark = options.send_initial_events == Some(true) && options.allow_watch_bookmarks;
-        (listed.meta.revision, Some(Initial { objects: listed.records, bookmark }))
+        (listed.meta.revision, Some(InitialObjects { objects: listed.records, bookmark }))
     } else if from == 0 {
         (machinery.barrier().await?, None)
     } else {
@@ -60,7 +60,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     let namespace =
         (request.kind.compiled.namespaced && !selection.namespace.is_empty()).then(|| Str::from(&selection.namespace));
     let changes =
-        request.kind.webhook_converted().map(|_| WatchConverter::new(machinery, request, selection.take_content()));
+        request.kind.webhook_converted().map(|_| WatchConverter::new(machinery, request, selection.take_selectors()));
     let mut watcher = machinery.hub.watch(WatchSpec {
         resource: request.kind.resource,
         namespace,
@@ -74,7 +74,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         first_encoding,
         bookmarks: options.allow_watch_bookmarks,
         turn: options.turn,
-        owner: owner(&request.user.name),
+        owner: hash_user(&request.user.name),
         timeout_seconds: u32::try_from(timeout).unwrap_or(u32::MAX),
     });
     if let Some(changes) = changes {
@@ -91,15 +91,19 @@ fn changed_fields(request: &Request) -> Result<Option<ChangedFields>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
-    if kind.custom.is_some() || !kind.is_stored() {
+    if kind.custom.is_some() || !kind.is_storage_version() {
         return Err(Status::bad_request("changedFields is supported only for the stored version of a built-in kind"));
     }
     ChangedFields::parse(text).map(Some).map_err(|why| Status::bad_request(format!("changedFields: {why}")))
 }
 
 /// The objects that a watch starts with, at least as new as its `resourceVersion` requires.
-async fn initial(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<list::ListPage, Status> {
+async fn list_initial_objects(
+    machinery: &Machinery,
+    request: &Request,
+    selection: &Selection,
+) -> Result<list::ListPage, Status> {
     let mut reading = request.clone();
     reading.options = Options { resource_version: request.options.resource_version.clone(), ..Options::default() };
-    list::find(machinery, &reading, selection).await
+    list::read_page(machinery, &reading, selection).await
 }

@@ -15,7 +15,7 @@ use crate::machinery::Machinery;
 use crate::registry::{KindEntry, Registry};
 use crate::request::{Request, Verb};
 use crate::status::{Cause, Status};
-use crate::write::commit::{Found, Reads, invalid};
+use crate::write::commit::{Found, ReadSet, invalid_object_status};
 use crate::write::meta;
 
 /// The responses of hooks for a request. If a write is retried, hooks are called only for what has changed.
@@ -32,11 +32,11 @@ impl Machinery {
         value: &mut Value,
         old: Option<&Value>,
         suffix: &str,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<(), Status> {
-        let admission = admission(request, operation, old, suffix);
-        let found = self.find_reads(Pass::Mutate, &admission, request, value, reads)?;
-        request.kind.compiled.admit(&admission, value, &found).map_err(denied)
+        let admission = admission_request(request, operation, old, suffix);
+        let found = self.read_for_admission(Pass::Mutate, &admission, request, value, reads)?;
+        request.kind.compiled.admit(&admission, value, &found).map_err(denial_status)
     }
 
     /// Asks the admission plugins about a request for an object that is not stored, such as a token of a
@@ -48,7 +48,7 @@ impl Machinery {
         value: &mut Value,
     ) -> Result<(), Status> {
         let registry = self.registry();
-        let kind = &registry.stored(group, plural).ok_or_else(Status::no_such_path)?.compiled;
+        let kind = &registry.find_storage_version(group, plural).ok_or_else(Status::no_such_path)?.compiled;
         let admission = AdmissionRequest {
             operation: Operation::Create,
             group,
@@ -60,14 +60,14 @@ impl Machinery {
             old: None,
             suffix: "",
         };
-        let mut reads = Reads::default();
+        let mut reads = ReadSet::default();
         for pass in [Pass::Mutate, Pass::Validate] {
-            let found = self.find(kind, pass, &admission, value, &mut reads)?;
+            let found = self.read_plugin_inputs(kind, pass, &admission, value, &mut reads)?;
             match pass {
                 Pass::Mutate => kind.admit(&admission, value, &found),
                 _ => kind.admit_validating(&admission, value, &found),
             }
-            .map_err(denied)?;
+            .map_err(denial_status)?;
         }
         Ok(())
     }
@@ -79,17 +79,17 @@ impl Machinery {
         operation: Operation,
         value: &Value,
         old: Option<&Value>,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<(), Status> {
-        let admission = admission(request, operation, old, "");
-        let found = self.find_reads(Pass::Validate, &admission, request, value, reads)?;
+        let admission = admission_request(request, operation, old, "");
+        let found = self.read_for_admission(Pass::Validate, &admission, request, value, reads)?;
         if operation != Operation::Delete && self.is_audited() {
-            let mut own = Reads { found: reads.found.clone(), ..Reads::default() };
-            let found = self.find_reads(Pass::Warn, &admission, request, value, &mut own)?;
+            let mut own = ReadSet { found: reads.found.clone(), ..ReadSet::default() };
+            let found = self.read_for_admission(Pass::Warn, &admission, request, value, &mut own)?;
             let plugins = request.kind.compiled.plugins();
             self.annotate(plugins.flat_map(|plugin| plugin.annotations(&admission, value, &found)).collect());
         }
-        request.kind.compiled.admit_validating(&admission, value, &found).map_err(denied)
+        request.kind.compiled.admit_validating(&admission, value, &found).map_err(denial_status)
     }
 
     /// The plugins' warnings for the client about an object that would be stored.
@@ -99,35 +99,35 @@ impl Machinery {
         operation: Operation,
         value: &Value,
         old: Option<&Value>,
-        reads: &Reads,
+        reads: &ReadSet,
     ) -> Result<Vec<String>, Status> {
-        let admission = admission(request, operation, old, "");
+        let admission = admission_request(request, operation, old, "");
         // Use a separate read set: objects read only for warnings need not stay unchanged until the commit.
-        let mut own = Reads { found: reads.found.clone(), ..Reads::default() };
-        let found = self.find_reads(Pass::Warn, &admission, request, value, &mut own)?;
+        let mut own = ReadSet { found: reads.found.clone(), ..ReadSet::default() };
+        let found = self.read_for_admission(Pass::Warn, &admission, request, value, &mut own)?;
         let plugins = request.kind.compiled.plugins();
         Ok(plugins.flat_map(|plugin| plugin.warnings(&admission, value, &found)).collect())
     }
 
     /// Reads the objects that the plugins need in one pass, and adds them to the transaction's read set.
-    pub(crate) fn find_reads(
+    pub(crate) fn read_for_admission(
         &self,
         pass: Pass,
         admission: &AdmissionRequest<'_>,
         request: &Request,
         value: &Value,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<Found, Status> {
-        self.find(&request.kind.compiled, pass, admission, value, reads)
+        self.read_plugin_inputs(&request.kind.compiled, pass, admission, value, reads)
     }
 
-    fn find(
+    fn read_plugin_inputs(
         &self,
         kind: &CompiledKind,
         pass: Pass,
         admission: &AdmissionRequest<'_>,
         value: &Value,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<Found, Status> {
         let wanted = kind.admission_reads(pass, admission, value);
         if wanted.is_empty() {
@@ -141,14 +141,20 @@ impl Machinery {
                 continue;
             }
             let begin = found.len();
-            self.find_one(&registry, &read, &mut found, reads)?;
+            self.read_plugin_input(&registry, &read, &mut found, reads)?;
             reads.found.push((read, found[begin..].to_vec()));
         }
         Ok(found)
     }
 
-    fn find_one(&self, registry: &Registry, read: &Read, found: &mut Found, reads: &mut Reads) -> Result<(), Status> {
-        let Some(entry) = registry.stored(&read.group, &read.resource) else {
+    fn read_plugin_input(
+        &self,
+        registry: &Registry,
+        read: &Read,
+        found: &mut Found,
+        reads: &mut ReadSet,
+    ) -> Result<(), Status> {
+        let Some(entry) = registry.find_storage_version(&read.group, &read.resource) else {
             found.push((read.clone(), None));
             return Ok(());
         };
@@ -169,7 +175,7 @@ impl Machinery {
         entry: &KindEntry,
         wanted: &Read,
         found: &mut Found,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let (from, to) = entry.range(&wanted.namespace);
         let mut records = Vec::new();
@@ -195,14 +201,14 @@ impl Machinery {
     }
 
     /// Rejects a validated write that escalates privileges or names policy parameters the user cannot read.
-    pub(crate) fn guard(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
+    pub(crate) fn check_escalation(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
         self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;
         if kind.group != "admissionregistration.k8s.io" {
             return Ok(());
         }
         let refused = param_access::check_param_access(&kind.kind, new, old, user, &AdmissionContext(self));
-        refused.map_or(Ok(()), |error| Err(invalid(&request.kind, meta::name(new), &[error])))
+        refused.map_or(Ok(()), |error| Err(invalid_object_status(&request.kind, meta::name(new), &[error])))
     }
 
     /// Calls the hook of a step, if the kind has one and has not been called with the same input. Applies its warnings
@@ -261,7 +267,7 @@ impl Machinery {
     }
 }
 
-pub(crate) fn admission<'a>(
+pub(crate) fn admission_request<'a>(
     request: &'a Request,
     operation: Operation,
     old: Option<&'a Value>,
@@ -280,7 +286,7 @@ pub(crate) fn admission<'a>(
     }
 }
 
-pub(crate) fn denied(denied: Denial) -> Status {
+pub(crate) fn denial_status(denied: Denial) -> Status {
     let mut status = Status::other(denied.code, denied.reason, denied.message);
     let details = status.details.get_or_insert_default();
     details.name = denied.name.to_string();

@@ -49,7 +49,7 @@ impl Cluster for Machinery {
 
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>> {
         let registry = self.registry();
-        let entry = registry.stored("", plural)?;
+        let entry = registry.find_storage_version("", plural)?;
         let key = entry.key("", name);
         let record = self.get_record(&key).ok()??;
         self.parsed.get(entry, &key, &record).ok()
@@ -81,7 +81,7 @@ pub(crate) fn release(machinery: &Machinery, request: &Request, object: &Value) 
 }
 
 /// Converts claims to parts of a transaction.
-pub(crate) fn extra(claims: Claims) -> ExtraOps {
+pub(crate) fn claim_ops(claims: Claims) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();
     for key in claims.take.iter().map(|claim| key_of(claim)) {

@@ -26,12 +26,12 @@ pub(crate) struct WriteOptions {
 }
 
 /// A decoded body.
-pub(crate) struct Object {
+pub(crate) struct DecodedBody {
     pub value: Value,
     pub warnings: Vec<String>,
 }
 
-pub(crate) fn causes(errors: &[FieldError]) -> Vec<Cause> {
+pub(crate) fn to_causes(errors: &[FieldError]) -> Vec<Cause> {
     errors
         .iter()
         .map(|error| Cause {
@@ -43,7 +43,7 @@ pub(crate) fn causes(errors: &[FieldError]) -> Vec<Cause> {
 }
 
 /// Validates CreateOptions, UpdateOptions, PatchOptions or DeleteOptions. `apply` marks a server-side apply.
-pub(crate) fn write_options(verb: Verb, options: &Options, apply: bool) -> Result<WriteOptions, Status> {
+pub(crate) fn validate_write_options(verb: Verb, options: &Options, apply: bool) -> Result<WriteOptions, Status> {
     let kind = match verb {
         Verb::Create => "CreateOptions",
         Verb::Update => "UpdateOptions",
@@ -87,7 +87,7 @@ pub(crate) fn write_options(verb: Verb, options: &Options, apply: bool) -> Resul
         }
     };
     if !errors.is_empty() {
-        return Err(Status::invalid("meta.k8s.io", kind, "", causes(&errors)));
+        return Err(Status::invalid("meta.k8s.io", kind, "", to_causes(&errors)));
     }
     Ok(WriteOptions { dry_run: !options.dry_run.is_empty(), validation })
 }
@@ -98,7 +98,7 @@ pub(crate) fn media_type(content_type: &str) -> String {
 }
 
 /// The encoding of an object's body. No Content-Type means JSON, as in Kubernetes.
-pub(crate) fn encoding(content_type: &str) -> Result<Encoding, Status> {
+pub(crate) fn body_encoding(content_type: &str) -> Result<Encoding, Status> {
     match media_type(content_type).as_str() {
         "" | "application/json" => Ok(Encoding::Json),
         "application/yaml" => Ok(Encoding::Yaml),
@@ -120,9 +120,9 @@ pub(crate) fn decode(
     body: &[u8],
     content_type: &str,
     validation: FieldValidation,
-) -> Result<Object, Status> {
+) -> Result<DecodedBody, Status> {
     check_size(body)?;
-    let encoding = encoding(content_type)?;
+    let encoding = body_encoding(content_type)?;
     let compiled = &expected.compiled;
     if encoding == Encoding::Protobuf {
         if !compiled.protobuf {
@@ -131,7 +131,7 @@ pub(crate) fn decode(
         let value = decode_protobuf(machinery, expected, compiled.type_id, body)?;
         return compiled
             .decode(value)
-            .map(|decoded| Object { value: decoded.value, warnings: Vec::new() })
+            .map(|decoded| DecodedBody { value: decoded.value, warnings: Vec::new() })
             .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error));
     }
     let parsed = parse_text(body, encoding, &compiled.kind)?;
@@ -148,10 +148,10 @@ pub(crate) fn decode(
     strict.extend(decoded.unknown);
     // Sort by position only for built-in kinds in JSON. Otherwise Kubernetes reports duplicates first.
     if mixed && encoding == Encoding::Json && compiled.custom.is_none() && validation != FieldValidation::Ignore {
-        super::strict_order::sort(body, &mut strict);
+        super::strict_order::sort_by_position(body, &mut strict);
     }
     let warnings = apply_field_validation(compiled, strict, validation)?;
-    Ok(Object { value: decoded.value, warnings })
+    Ok(DecodedBody { value: decoded.value, warnings })
 }
 
 /// Ignores unknown and duplicate fields, turns them into warnings, or rejects the request.
@@ -183,7 +183,7 @@ pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<
     let unrecognized = |why: String| {
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {kind}): {why} ({})",
-            summary(body)
+            body_preview(body)
         ))
     };
     let parsed = match encoding {
@@ -204,7 +204,7 @@ pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<
 }
 
 /// The first bytes of a body, as kube-apiserver shows them: as text if it starts with `{`, otherwise as hex.
-fn summary(body: &[u8]) -> String {
+fn body_preview(body: &[u8]) -> String {
     const SHOWN: usize = 30;
     if body.is_empty() {
         return "<empty>".to_owned();
@@ -233,7 +233,7 @@ fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result
             "the object provided is unrecognized (must be of type {}): Object 'Kind' is missing in '{}' ({})",
             wanted.kind,
             String::from_utf8_lossy(body),
-            summary(body)
+            body_preview(body)
         )));
     }
     if api_version != expected.api_version.as_str() {
@@ -244,7 +244,7 @@ fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result
     }
     if kind != wanted.kind {
         let error = FieldError::invalid("kind", kind, format!("must be {}", wanted.kind));
-        return Err(Status::invalid(&wanted.group, kind, value.str_at(&["metadata", "name"]), causes(&[error])));
+        return Err(Status::invalid(&wanted.group, kind, value.str_at(&["metadata", "name"]), to_causes(&[error])));
     }
     Ok(())
 }
@@ -299,7 +299,7 @@ fn decode_protobuf(machinery: &Machinery, expected: &KindEntry, type_id: TypeId,
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {}): {error} ({})",
             compiled.kind,
-            summary(body)
+            body_preview(body)
         ))
     })?;
     let mut head = Value::default();
@@ -319,10 +319,10 @@ pub(crate) fn decode_typed(
     content_type: &str,
 ) -> Result<Value, Status> {
     check_size(body)?;
-    match encoding(content_type)? {
+    match body_encoding(content_type)? {
         Encoding::Protobuf => {
             let unknown = knarr_value::protobuf::unwrap(body)
-                .map_err(|error| Status::bad_request(format!("{error} ({})", summary(body))))?;
+                .map_err(|error| Status::bad_request(format!("{error} ({})", body_preview(body))))?;
             let type_id = machinery
                 .types
                 .id(type_name)

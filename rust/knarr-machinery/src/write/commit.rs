@@ -22,11 +22,11 @@ use crate::write::body;
 use crate::write::meta;
 
 /// Maximum attempts of a write whose reads keep changing. kube-apiserver also tries a patch 5 times.
-pub(crate) const TRIES: usize = 5;
+pub(crate) const WRITE_ATTEMPTS_MAX: usize = 5;
 
 /// The read set of a write. The transaction fails if any of it has changed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reads {
+pub(crate) struct ReadSet {
     /// Keys and revisions that were read; revision 0 for a missing key.
     pub keys: Vec<(Bytes, Revision)>,
     /// Ranges that were read completely (from, to), and the revision at which they were read.
@@ -42,7 +42,7 @@ pub(crate) struct Reads {
 /// The objects that an admission plugin requested, and what was found.
 pub(crate) type Found = Vec<(Read, Option<Arc<Value>>)>;
 
-impl Reads {
+impl ReadSet {
     /// Returns an empty read set for a request.
     pub fn of(request: &Request) -> Self {
         Self { term: request.options.term, writer: Writer::of(&request.user), ..Self::default() }
@@ -82,7 +82,7 @@ impl Machinery {
         key: &Bytes,
         expected: Revision,
         value: Option<Bytes>,
-        reads: &Reads,
+        reads: &ReadSet,
         extra: ExtraOps,
     ) -> Result<CommitOutcome, Status> {
         let _pending = match &value {
@@ -93,7 +93,7 @@ impl Machinery {
                     return Ok(CommitOutcome::Changed(old));
                 }
                 let put = Put { key, value, old: old.as_deref(), others: &extra.ops, writer: reads.writer };
-                Some(self.reserve(&put).await?)
+                Some(self.reserve_space(&put).await?)
             }
             None => None,
         };
@@ -155,7 +155,7 @@ impl Machinery {
         key: &Bytes,
         expected: Revision,
         (object, stored): (&mut Value, Bytes),
-        reads: &Reads,
+        reads: &ReadSet,
         extra: ExtraOps,
     ) -> Result<(Bytes, CommitOutcome), Status> {
         let committed = self.commit(key, expected, Some(stored.clone()), reads, extra.clone()).await?;
@@ -174,17 +174,19 @@ impl Machinery {
         let version = |kind: &KindEntry| if written { kind.compiled.schema_tag().clone() } else { Str::default() };
         if let Some(custom) = &entry.compiled.custom {
             let value = match entry.webhook_converted() {
-                Some(custom) if !custom.is_stored() => Cow::Owned(self.converted_to_stored(entry, value).await?),
+                Some(custom) if !custom.is_storage_version() => {
+                    Cow::Owned(self.convert_to_storage_version(entry, value).await?)
+                }
                 _ => custom.to_stored(value),
             };
-            return Ok(Bytes::from(stored::from_value(&version(entry), &value, &entry.selectable(&value))));
+            return Ok(Bytes::from(stored::from_value(&version(entry), &value, &entry.selectable_fields(&value))));
         }
         Ok(Bytes::from(match &entry.compiled.storage {
-            None => stored::from_value(&version(entry), value, &entry.selectable(value)),
-            Some(storage) => match self.registry().stored(&storage.group, &storage.plural) {
+            None => stored::from_value(&version(entry), value, &entry.selectable_fields(value)),
+            Some(storage) => match self.registry().find_storage_version(&storage.group, &storage.plural) {
                 Some(stored) => {
                     let value = versions::to_stored(&entry.compiled, value, &stored.compiled);
-                    stored::from_value(&version(stored), &value, &stored.selectable(&value))
+                    stored::from_value(&version(stored), &value, &stored.selectable_fields(&value))
                 }
                 // This kind is another form of a kind that is not served, so its objects are stored unchanged.
                 None => stored::from_value(&version(entry), value, &[]),
@@ -193,15 +195,15 @@ impl Machinery {
     }
 }
 
-pub(crate) fn invalid(entry: &KindEntry, name: &str, errors: &[FieldError]) -> Status {
+pub(crate) fn invalid_object_status(entry: &KindEntry, name: &str, errors: &[FieldError]) -> Status {
     let (group, kind) = entry.stored_kind();
-    Status::invalid(group, kind, name, body::causes(errors))
+    Status::invalid(group, kind, name, body::to_causes(errors))
 }
 
 /// Converts a refusal by an object's kind to a response for clients.
 pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
     match refusal {
-        Refusal::Invalid(errors) => invalid(entry, name, &errors),
+        Refusal::Invalid(errors) => invalid_object_status(entry, name, &errors),
         Refusal::BadRequest(why) => Status::bad_request(why),
         Refusal::Conflict(why) if !subresource.is_empty() => {
             let plural = format!("{}/{subresource}", entry.compiled.plural);

@@ -17,12 +17,12 @@ use crate::registry::KindEntry;
 use crate::released_usage::ReleasedUsage;
 use crate::request::Request;
 use crate::status::Status;
-use crate::write::admit::{admission, denied};
+use crate::write::admit::{admission_request, denial_status};
 use crate::write::allocate::key_of;
-use crate::write::commit::{ExtraOps, Reads};
+use crate::write::commit::{ExtraOps, ReadSet};
 
 /// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
-const LAPSED_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
+const RELEASED_POD_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
 pub(crate) fn counter_value(record: &Record) -> i64 {
     std::str::from_utf8(&record.value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
@@ -32,27 +32,27 @@ impl Machinery {
     /// The counter changes of a write: `new` is None for a deletion, `old` for a create.
     ///
     /// Errors: the plugin's refusal if a limit would be exceeded.
-    pub(crate) fn count(
+    pub(crate) fn counter_ops(
         &self,
         request: &Request,
         operation: Operation,
         (new, old): (Option<&Value>, Option<&Value>),
-        reads: &mut Reads,
+        reads: &mut ReadSet,
     ) -> Result<ExtraOps, Status> {
         let mut extra = ExtraOps::default();
         let Some(object) = new.or(old) else { return Ok(extra) };
-        let admission = admission(request, operation, old, "");
-        let found = self.find_reads(Pass::Count, &admission, request, object, reads)?;
+        let admission = admission_request(request, operation, old, "");
+        let found = self.read_for_admission(Pass::Count, &admission, request, object, reads)?;
         if found.is_empty() {
             return Ok(extra);
         }
         for plugin in request.kind.compiled.plugins() {
-            self.count_for(plugin, request, &admission, (new, old), &found, &mut extra)?;
+            self.add_plugin_counter_ops(plugin, request, &admission, (new, old), &found, &mut extra)?;
         }
         Ok(extra)
     }
 
-    fn count_for(
+    fn add_plugin_counter_ops(
         &self,
         plugin: &dyn Plugin,
         request: &Request,
@@ -85,13 +85,14 @@ impl Machinery {
             if add > 0 && sum > max && lapsed.is_none() {
                 lapsed = Some(self.released_usage(&request.kind, admission, found)?);
             }
-            let freed = lapsed.as_ref().map_or(0, |lapsed| lapsed.of(&counter));
+            let freed = lapsed.as_ref().map_or(0, |lapsed| lapsed.amount_for(&counter));
             let room = max.saturating_add(freed);
             if add > 0 && sum > room {
                 full.push(ExceededLimit { counter, add, used: used.saturating_sub(freed), max });
                 continue;
             }
-            let too_many = freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > LAPSED_COMPARES_MAX);
+            let too_many =
+                freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > RELEASED_POD_COMPARES_MAX);
             let shared = begun && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
             if !shared {
                 // Compare and set the counter instead of adding to it: it is missing or invalid, a member is not
@@ -107,7 +108,7 @@ impl Machinery {
             extra.ops.push(Op::Add { key, add });
         }
         // Require the terminating pods to be unchanged. Removing one lowers the counter, freeing its usage twice.
-        let pods = lapsed.map(|lapsed| lapsed.pods).filter(|pods| pods.len() <= LAPSED_COMPARES_MAX);
+        let pods = lapsed.map(|lapsed| lapsed.pods).filter(|pods| pods.len() <= RELEASED_POD_COMPARES_MAX);
         for (key, revision) in pods.unwrap_or_default() {
             extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });
         }
@@ -115,7 +116,7 @@ impl Machinery {
             return Ok(());
         }
         let object = new.or(old).unwrap_or(&Value::Null);
-        Err(denied(plugin.exceeded(admission, object, &full, found)))
+        Err(denial_status(plugin.exceeded(admission, object, &full, found)))
     }
 
     /// The sum over all stored objects of a kind in a namespace. The transaction checks that these have not changed.
@@ -138,8 +139,11 @@ impl Machinery {
             .map_err(|error| self.store_status(&error))?;
         let mut sum = 0;
         for record in records {
-            let counts =
-                plugin.counts(admission, &object::with_metadata(entry, &record.value, record.mod_revision)?, found);
+            let counts = plugin.counts(
+                admission,
+                &object::decode_for_metadata(entry, &record.value, record.mod_revision)?,
+                found,
+            );
             let own = counts.iter().filter(|count| count.counter == counter);
             sum += own.map(|count| i128::from(count.amount)).sum::<i128>();
         }

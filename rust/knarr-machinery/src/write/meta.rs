@@ -11,7 +11,7 @@ use crate::registry::KindEntry;
 use crate::status::Status;
 
 /// The characters of a generated suffix: no vowels, and none that look alike (apimachinery `util/rand`).
-const SUFFIX: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// A generated name has at most 63 bytes, so prefixes are truncated to 58.
 const GENERATED_PREFIX_MAX: usize = 58;
 
@@ -29,8 +29,8 @@ pub(crate) fn generated_name(machinery: &Machinery, prefix: &str) -> String {
     let mut name = prefix[..end].to_owned();
     let mut bits = machinery.random();
     for _ in 0..5 {
-        name.push(char::from(SUFFIX[(bits % SUFFIX.len() as u64) as usize]));
-        bits /= SUFFIX.len() as u64;
+        name.push(char::from(SUFFIX_ALPHABET[(bits % SUFFIX_ALPHABET.len() as u64) as usize]));
+        bits /= SUFFIX_ALPHABET.len() as u64;
     }
     name
 }

@@ -3,7 +3,7 @@
 use knarr_base::WallTime;
 use knarr_schema::error::quote;
 use knarr_schema::ownership::{self, ApplyError, Manager, Schema};
-use knarr_schema::patch::{self, PatchError, go_text};
+use knarr_schema::patch::{self, PatchError, format_go_value};
 use knarr_value::{Map, Str, Value};
 
 use crate::machinery::Machinery;
@@ -68,7 +68,7 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     {
         return Err(Status::unsupported_patch());
     }
-    let options = body::write_options(Verb::Patch, &request.options, apply)?;
+    let options = body::validate_write_options(Verb::Patch, &request.options, apply)?;
     let parsed = if apply {
         let documents = knarr_value::yaml::parse_all(&request.body)
             .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")));
@@ -127,7 +127,7 @@ impl Patch {
     }
 
     /// Applies the patch to `old`. The result is decoded and has defaults; its owners are not updated yet.
-    pub fn patched(
+    pub fn patch_and_decode(
         &self,
         machinery: &Machinery,
         request: &Request,
@@ -147,8 +147,8 @@ impl Patch {
         })?;
         // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
         let shown = || match self {
-            Patch::Strategic { patch, .. } => go_text(patch),
-            _ => document(request, old, self),
+            Patch::Strategic { patch, .. } => format_go_value(patch),
+            _ => render_patched_document(request, old, self),
         };
         if !matches!(self, Patch::Strategic { .. })
             && let Some(why) = body::kind_mismatch(&machinery.registry(), &request.kind, &value)
@@ -160,12 +160,12 @@ impl Patch {
             Patch::Strategic { .. } => decode_error(&shown(), error.converter_message()),
             _ => decode_error(&shown(), &error.to_string()),
         })?;
-        warnings.extend(strict_patch(strict, decoded.unknown, options.validation, shown)?);
+        warnings.extend(validate_patch_fields(strict, decoded.unknown, options.validation, shown)?);
         let mut value = decoded.value;
         if part.is_some() {
             copy_status_part(&std::mem::replace(&mut value, old.clone()), &mut value);
         }
-        compiled.default(&mut value);
+        compiled.apply_defaults(&mut value);
         Ok(value)
     }
 
@@ -220,7 +220,7 @@ impl Patch {
     }
 
     /// The result of server-side apply on `live` (Null: it does not exist yet), decoded, with defaults and owners.
-    pub async fn applied(
+    pub async fn apply_and_decode(
         &self,
         machinery: &Machinery,
         request: &Request,
@@ -258,12 +258,12 @@ impl Patch {
             body::cannot_be_handled(&compiled.kind, &request.kind.api_version, &compiled.kind, &error)
         })?;
         let mut value = decoded.value;
-        compiled.default(&mut value);
+        compiled.apply_defaults(&mut value);
         Ok(value)
     }
 }
 
-fn strict_patch(
+fn validate_patch_fields(
     mut duplicates: Vec<String>,
     unknown: Vec<String>,
     validation: FieldValidation,
@@ -291,7 +291,7 @@ fn decode_error(shown: &str, why: &str) -> Status {
 
 /// Renders the patched document with apiVersion and kind, for an error message. It reapplies the patch, so that
 /// successful patches need not keep a copy.
-fn document(request: &Request, old: &Value, patch: &Patch) -> String {
+fn render_patched_document(request: &Request, old: &Value, patch: &Patch) -> String {
     let strategic = |doc, _| Ok(doc);
     let value = patch.patch_document(old, strategic).map(|(value, _)| value).unwrap_or_default();
     let mut whole = Map::new();

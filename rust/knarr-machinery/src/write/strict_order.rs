@@ -20,7 +20,7 @@ struct Container {
 }
 
 /// Sorts errors such as `unknown field "spec.x"` by their position in `body`, which must be valid JSON.
-pub(crate) fn sort(body: &[u8], errors: &mut [String]) {
+pub(crate) fn sort_by_position(body: &[u8], errors: &mut [String]) {
     // The offsets of the first two occurrences of each quoted path.
     let mut places: BTreeMap<String, Vec<usize>> =
         errors.iter().map(|error| (quoted_path(error).to_owned(), Vec::new())).collect();
@@ -88,7 +88,7 @@ mod tests {
         let expected = expected.map(|(what, path)| format!("{what} field \"{path}\""));
         let mut errors = expected.clone();
         errors.reverse();
-        sort(body, &mut errors);
+        sort_by_position(body, &mut errors);
         assert_eq!(errors, expected);
     }
 }

@@ -18,8 +18,8 @@ use crate::encode::scale::scale_of;
 use crate::machinery::Machinery;
 use crate::request::Request;
 use crate::status::{Resource, Status};
-use crate::write::admit::denied;
-use crate::write::commit::{Reads, join_all};
+use crate::write::admit::denial_status;
+use crate::write::commit::{ReadSet, join_all};
 use crate::write::meta;
 
 /// The attributes of an admission request, without its objects.
@@ -59,9 +59,9 @@ impl Subject<'_> {
         webhooks.iter().any(|webhook| webhook.may_match(&self.resource.group, &self.resource.plural))
     }
 
-    fn refusal(&self, refused: Rejection, object: Option<&Value>) -> Status {
+    fn rejection_status(&self, refused: Rejection, object: Option<&Value>) -> Status {
         match refused {
-            Rejection::NoNamespace(why) => denied(*why),
+            Rejection::NoNamespace(why) => denial_status(*why),
             Rejection::BadRequest(why) => Status::bad_request(why),
             Rejection::Internal(why) | Rejection::Failed(why) => Status::internal(why),
             Rejection::Status(status, warnings) => Status::from_value(&status).with_warnings(&warnings),
@@ -84,7 +84,7 @@ struct Reinvocation {
 }
 
 impl Reinvocation {
-    fn change(&mut self) {
+    fn record_mutation(&mut self) {
         self.changed = true;
         self.again.append(&mut self.asked);
     }
@@ -102,13 +102,13 @@ enum WebhookOutcome {
 type Normalizer<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync);
 
 /// A request for an object of a kind, as webhooks see it.
-struct View<'a> {
+struct WebhookView<'a> {
     request: &'a Request,
     subject: Subject<'a>,
     scale: Option<&'a ScaleDoc>,
 }
 
-impl<'a> View<'a> {
+impl<'a> WebhookView<'a> {
     fn new(request: &'a Request, operation: admission::Operation) -> Self {
         let compiled = &request.kind.compiled;
         let scale = compiled.subresource(&request.subresource).and_then(|info| info.scale.as_ref());
@@ -144,12 +144,12 @@ impl<'a> View<'a> {
         }
         let compiled = &self.request.kind.compiled;
         let mut value = compiled.decode(shown).map_err(Status::internal)?.value;
-        compiled.default(&mut value);
+        compiled.apply_defaults(&mut value);
         Ok(value)
     }
 
     /// Copies the webhooks' changes from `shown` back to `value`.
-    fn take(&self, shown: Value, value: &mut Value) -> Result<(), Status> {
+    fn copy_back(&self, shown: Value, value: &mut Value) -> Result<(), Status> {
         if let Some(scale) = self.scale {
             let replicas = shown.path(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
             value.set_path(&scale.spec_replicas.split('.').collect::<Vec<_>>(), replicas);
@@ -175,7 +175,7 @@ impl Machinery {
         value: &mut Value,
         old: Option<&Value>,
         suffix: &str,
-        reads: &mut Reads,
+        reads: &mut ReadSet,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let configured = self.admission_config();
@@ -186,7 +186,7 @@ impl Machinery {
             Some(_) => (Operation::Update, admission::Operation::Update),
             None => (Operation::Create, admission::Operation::Create),
         };
-        let view = View::new(request, asked);
+        let view = WebhookView::new(request, asked);
         if !view.subject.matches_any(&configured.mutating) {
             return Ok(());
         }
@@ -202,13 +202,13 @@ impl Machinery {
                 return Ok(());
             }
             if let Some(shown) = shown.take() {
-                view.take(shown, value)?;
+                view.copy_back(shown, value)?;
             }
             if !second {
                 let before = value.clone();
                 self.admit(request, operation, value, old, suffix, reads)?;
                 if *value != before {
-                    rounds.change();
+                    rounds.record_mutation();
                 }
                 shown = Some(view.to_webhook_form(value));
             }
@@ -251,11 +251,11 @@ impl Machinery {
                         "admission webhook {name} attempted to modify the object, which is not supported for this operation"
                     )));
                 };
-                let new = settle(self.patched(subject, &found, shown, &patch).await?)?;
+                let new = settle(self.apply_webhook_patch(subject, &found, shown, &patch).await?)?;
                 self.annotate_mutation(webhook, &place, new != *shown, Some(&patch));
                 if new != *shown {
                     *shown = new;
-                    rounds.change();
+                    rounds.record_mutation();
                 }
             }
             if webhook.reinvoked {
@@ -266,7 +266,7 @@ impl Machinery {
     }
 
     /// Applies a webhook's patch to the object in the version that the webhook has seen.
-    async fn patched(
+    async fn apply_webhook_patch(
         &self,
         subject: &Subject<'_>,
         found: &MatchedVersion,
@@ -297,18 +297,18 @@ impl Machinery {
             (_, None) => admission::Operation::Create,
             _ => admission::Operation::Update,
         };
-        let view = View::new(request, operation);
+        let view = WebhookView::new(request, operation);
         let mut value = value.map(|value| view.to_webhook_form(value));
         let old = old.map(|old| view.to_webhook_form(old));
         warnings.extend(match operation {
             admission::Operation::Delete => self.review(&view.subject, &mut value, old.as_ref()).await?,
-            _ => self.check(&view.subject, value.as_ref(), old.as_ref()).await?,
+            _ => self.run_validating_admission(&view.subject, value.as_ref(), old.as_ref()).await?,
         });
         Ok(())
     }
 
     /// Whether webhooks or policies may apply to requests for a resource.
-    pub fn is_reviewed(&self, group: &str, plural: &str) -> bool {
+    pub fn has_webhooks_or_policies(&self, group: &str, plural: &str) -> bool {
         self.admission_config().may_match(group, plural)
     }
 
@@ -325,14 +325,14 @@ impl Machinery {
             let mut warnings = Vec::new();
             let changed = self.run_mutation_round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
             changed.map_err(|status| status.with_warnings(&warnings))?;
-            let checked = self.check(subject, object.as_ref(), old).await;
+            let checked = self.run_validating_admission(subject, object.as_ref(), old).await;
             let more = checked.map_err(|status| status.with_warnings(&warnings))?;
             warnings.extend(more);
             Ok(warnings)
         })
     }
 
-    async fn check(
+    async fn run_validating_admission(
         &self,
         subject: &Subject<'_>,
         object: Option<&Value>,
@@ -344,7 +344,7 @@ impl Machinery {
         let mut warnings = checked.warnings;
         self.annotate(checked.annotations);
         if let Some(refused) = checked.denied {
-            return Err(denied(refused).with_warnings(&warnings));
+            return Err(denial_status(refused).with_warnings(&warnings));
         }
         let asked = configured
             .validating
@@ -382,7 +382,7 @@ impl Machinery {
         if !webhook.may_match(&subject.resource.group, &subject.resource.plural) || is_exempt(&subject.resource) {
             return Ok(None);
         }
-        let refused = |refused| subject.refusal(refused, object);
+        let refused = |refused| subject.rejection_status(refused, object);
         let wants = |cluster: &dyn Cluster| webhook.match_request(&subject.attributes(object, old), cluster);
         let found = self.with_cluster(wants).await?.map_err(refused)?;
         let Some(found) = found else { return Ok(None) };
@@ -397,12 +397,12 @@ impl Machinery {
             let [object, old] = seen;
             webhook.build_review(&uid, &subject.attributes(object.as_ref(), old.as_ref()), &found)
         };
-        let posted = self.post(&webhook.target, review.into(), webhook.timeout).await;
+        let posted = self.post_to_webhook(&webhook.target, review.into(), webhook.timeout).await;
         let answer = posted.map_err(|why| webhook.call_error(&format!("failed to call webhook: {why}")));
         let read = |answer: bytes::Bytes| {
-            let read = webhook.read(&uid, mutating, &answer);
+            let read = webhook.decode_response(&uid, mutating, &answer);
             if !matches!(read, Err(Rejection::Failed(_))) && self.is_audited() {
-                self.annotate(webhook.annotations(&answer));
+                self.annotate(webhook.audit_annotations(&answer));
             }
             read
         };

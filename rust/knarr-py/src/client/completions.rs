@@ -47,12 +47,12 @@ impl Queue {
             items.len() == 1
         };
         if first {
-            self.signal(true);
+            self.set_signaled(true);
         }
     }
 
     /// Sets the eventfd's counter, or resets it.
-    fn signal(&self, set: bool) {
+    fn set_signaled(&self, set: bool) {
         let mut counter = 1_u64;
         let at = std::ptr::from_mut(&mut counter).cast();
         // SAFETY: an eventfd transfers eight bytes, the size of `counter`. A full or empty counter is harmless.
@@ -87,7 +87,7 @@ impl Completions {
 
     /// Deliver all results. Futures that are already done (cancelled) are skipped.
     fn run(&self, py: Python<'_>) -> PyResult<()> {
-        self.queue.signal(false);
+        self.queue.set_signaled(false);
         let items = std::mem::take(&mut *self.queue.items.lock());
         for item in items {
             match item {

@@ -98,7 +98,7 @@ impl HollowNodes {
 
     /// Renew all Leases now.
     fn renew(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
-        let work = self.nodes.renew();
+        let work = self.nodes.renew_all_leases();
         run_call(py, on, &self.transport.get().factories, async move {
             work.await;
             Outcome::Nothing
@@ -106,7 +106,7 @@ impl HollowNodes {
     }
 
     fn fail(&self, count: usize) -> usize {
-        self.nodes.fail(count)
+        self.nodes.fail_nodes(count)
     }
 
     fn recover(&self) -> PyResult<()> {
@@ -116,23 +116,23 @@ impl HollowNodes {
     }
 
     fn advance(&self, seconds: f64) -> PyResult<()> {
-        self.nodes.advance(to_duration(seconds)?);
+        self.nodes.advance_clock(to_duration(seconds)?);
         Ok(())
     }
 
     #[getter]
     fn registered(&self) -> usize {
-        self.nodes.registered()
+        self.nodes.registered_count()
     }
 
     #[getter]
     fn watching(&self) -> usize {
-        self.nodes.stats().watching()
+        self.nodes.stats().open_count()
     }
 
     #[getter]
     fn changes(&self) -> u64 {
-        self.nodes.stats().changes()
+        self.nodes.stats().event_count()
     }
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
@@ -226,12 +226,12 @@ impl HeldWatches {
 
     #[getter]
     fn watching(&self) -> usize {
-        self.0.stats().watching()
+        self.0.stats().open_count()
     }
 
     #[getter]
     fn changes(&self) -> u64 {
-        self.0.stats().changes()
+        self.0.stats().event_count()
     }
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
@@ -257,7 +257,7 @@ impl Track {
 
     #[getter]
     fn synced(&self) -> bool {
-        self.0.synced()
+        self.0.is_synced()
     }
 
     #[getter]
@@ -276,7 +276,7 @@ impl Track {
             "gone" => TargetState::Gone,
             _ => return Err(PyValueError::new_err(format!("{until:?} is not ready, bound or gone"))),
         };
-        Ok(py.detach(|| self.0.missing(until)))
+        Ok(py.detach(|| self.0.count_missing(until)))
     }
 
     /// Return (key, has_controller, seconds_since_seen, seconds_since_ready) for each pod that became Ready. The last
@@ -290,7 +290,7 @@ impl Track {
 
     fn waiting(&self) -> Vec<(String, bool, f64)> {
         self.0
-            .waiting()
+            .unready_pods()
             .into_iter()
             .map(|start| (start.key, start.owned, start.shown.elapsed().as_secs_f64()))
             .collect()

@@ -18,7 +18,7 @@ impl Ownership {
     }
 
     fn join(&self, view: &Bound<'_, View>, group: &str, kind: &str, namespaced: bool) -> PyResult<usize> {
-        self.0.lock().add_kind(view.get().feed().shared().clone(), group, kind, namespaced).map_err(view_error)
+        self.0.lock().add_kind(view.get().feed().shared_view().clone(), group, kind, namespaced).map_err(view_error)
     }
 
     fn part(&self, number: usize) {
@@ -26,7 +26,7 @@ impl Ownership {
     }
 
     fn take(&self, py: Python<'_>, number: usize) -> Vec<String> {
-        let told = py.detach(|| self.0.lock().take(number));
+        let told = py.detach(|| self.0.lock().take_uids_to_check(number));
         told.iter().map(ToString::to_string).collect()
     }
 }

@@ -219,7 +219,7 @@ impl ResponseForm {
         }
     }
 
-    fn read(self, answer: Answer) -> Outcome {
+    fn decode_response(self, answer: Answer) -> Outcome {
         if answer.code >= if matches!(self, Self::Success) { 300 } else { 400 } {
             return Outcome::Refused(answer);
         }
@@ -311,7 +311,7 @@ impl Transport {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.client.warnings()
+        self.client.take_warnings()
     }
 
     #[pyo3(signature = (on, method, path, body = None, *, content_type = "application/json", accept = "application/json",
@@ -340,7 +340,7 @@ impl Transport {
         };
         let client = self.client.clone();
         run_call(py, on, &self.factories, async move {
-            client.request(&call).await.map_or_else(Outcome::Failed, |answer| form.read(answer))
+            client.request(&call).await.map_or_else(Outcome::Failed, |answer| form.decode_response(answer))
         })
     }
 

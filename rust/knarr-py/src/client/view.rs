@@ -63,7 +63,7 @@ impl View {
     }
 
     fn begin(&self, py: Python<'_>) {
-        py.detach(|| self.feed.begin());
+        py.detach(|| self.feed.begin_list());
     }
 
     fn page(&self, py: Python<'_>, body: &[u8]) -> PyResult<(String, String)> {
@@ -73,11 +73,11 @@ impl View {
 
     #[pyo3(signature = (resource_version = ""))]
     fn finish(&self, py: Python<'_>, resource_version: &str) {
-        py.detach(|| self.feed.finish(resource_version));
+        py.detach(|| self.feed.finish_list(resource_version));
     }
 
     fn reset(&self) {
-        self.feed.reset();
+        self.feed.discard_partial_event();
     }
 
     /// Process the next bytes of a watch. An incomplete line is kept for the next call.
@@ -137,8 +137,8 @@ impl View {
         plain: bool,
         orphans: bool,
     ) -> PyResult<usize> {
-        let other = other.get().feed.shared().clone();
-        if Arc::ptr_eq(&other, self.feed.shared()) {
+        let other = other.get().feed.shared_view().clone();
+        if Arc::ptr_eq(&other, self.feed.shared_view()) {
             return Err(PyValueError::new_err("a view cannot select from itself"));
         }
         let slot = lock(&other).slots(&[path]).map_err(view_error)?[0];
@@ -162,7 +162,7 @@ impl View {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let number = self.feed.view().count_by(&fields).map_err(view_error)?;
         let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
-        Ok(Counts { view: self.feed.shared().clone(), number, row: row.clone().unbind(), make: make.unbind() })
+        Ok(Counts { view: self.feed.shared_view().clone(), number, row: row.clone().unbind(), make: make.unbind() })
     }
 
     /// A lens that returns rows of `row`, a NamedTuple class whose first four fields are namespace, name, uid and
@@ -171,7 +171,7 @@ impl View {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let slots = self.feed.view().slots(&fields).map_err(view_error)?;
         let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
-        Ok(Lens { view: self.feed.shared().clone(), slots, row: row.clone().unbind(), make: make.unbind() })
+        Ok(Lens { view: self.feed.shared_view().clone(), slots, row: row.clone().unbind(), make: make.unbind() })
     }
 }
 
@@ -226,7 +226,7 @@ struct Lens {
 }
 
 impl Lens {
-    fn row<'py>(&self, py: Python<'py>, view: &knarr_view::View, record: &Record) -> PyResult<Bound<'py, PyAny>> {
+    fn build_row<'py>(&self, py: Python<'py>, view: &knarr_view::View, record: &Record) -> PyResult<Bound<'py, PyAny>> {
         let mut values = Vec::with_capacity(4 + self.slots.len());
         values.push(PyString::new(py, &view.namespace(record)).into_any());
         values.push(PyString::new(py, &record.name).into_any());
@@ -238,7 +238,7 @@ impl Lens {
         self.make.bind(py).call1((self.row.bind(py), PyTuple::new(py, values)?))
     }
 
-    fn rows<'py, 'v>(
+    fn build_rows<'py, 'v>(
         &self,
         py: Python<'py>,
         view: &knarr_view::View,
@@ -246,7 +246,7 @@ impl Lens {
     ) -> PyResult<Bound<'py, PyList>> {
         let rows = PyList::empty(py);
         for record in records {
-            rows.append(self.row(py, view, record)?)?;
+            rows.append(self.build_row(py, view, record)?)?;
         }
         Ok(rows)
     }
@@ -260,34 +260,34 @@ impl Lens {
 
     fn get<'py>(&self, py: Python<'py>, namespace: &str, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
         let view = lock(&self.view);
-        view.get(namespace, name).map(|record| self.row(py, &view, record)).transpose()
+        view.get(namespace, name).map(|record| self.build_row(py, &view, record)).transpose()
     }
 
     fn of_uid<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
         let view = lock(&self.view);
-        view.by_uid(&Uid::new(uid)).map(|record| self.row(py, &view, record)).transpose()
+        view.by_uid(&Uid::new(uid)).map(|record| self.build_row(py, &view, record)).transpose()
     }
 
     fn all<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyList>> {
         let view = lock(&self.view);
-        self.rows(py, &view, view.all())
+        self.build_rows(py, &view, view.all())
     }
 
     fn in_namespace<'py>(&self, py: Python<'py>, namespace: &str) -> PyResult<Bound<'py, PyList>> {
         let view = lock(&self.view);
-        self.rows(py, &view, view.in_namespace(namespace))
+        self.build_rows(py, &view, view.in_namespace(namespace))
     }
 
     fn owned_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {
         let view = lock(&self.view);
-        self.rows(py, &view, view.owned_by(&Uid::new(uid)))
+        self.build_rows(py, &view, view.owned_by(&Uid::new(uid)))
     }
 
     /// The rows with this controller.
     fn controlled_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {
         let view = lock(&self.view);
         let uid = Uid::new(uid);
-        self.rows(py, &view, view.controlled_by(&uid))
+        self.build_rows(py, &view, view.controlled_by(&uid))
     }
 
     /// The rows without a controller that match a LabelSelector.
@@ -299,7 +299,7 @@ impl Lens {
     ) -> PyResult<Bound<'py, PyList>> {
         let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.orphans(&selector, namespace))
+        self.build_rows(py, &view, view.orphans(&selector, namespace))
     }
 
     /// The rows with this controller that do not match the LabelSelector.
@@ -311,7 +311,7 @@ impl Lens {
     ) -> PyResult<Bound<'py, PyList>> {
         let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.controlled_not_matching(&Uid::new(uid), &selector))
+        self.build_rows(py, &view, view.controlled_not_matching(&Uid::new(uid), &selector))
     }
 
     /// The rows in which an indexed field equals `value`.
@@ -320,7 +320,7 @@ impl Lens {
         json::write_str(value, &mut text);
         let view = lock(&self.view);
         let found = view.with_field(field, &text).map_err(view_error)?;
-        self.rows(py, &view, found)
+        self.build_rows(py, &view, found)
     }
 
     /// The string values of an indexed field, each with its number of rows.
@@ -342,7 +342,7 @@ impl Lens {
     ) -> PyResult<Bound<'py, PyList>> {
         let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.select(&selector, namespace))
+        self.build_rows(py, &view, view.select(&selector, namespace))
     }
 
     /// The rows that have all of these labels; an empty map matches none.
@@ -354,7 +354,7 @@ impl Lens {
     ) -> PyResult<Bound<'py, PyList>> {
         let selector = parse_selector(labels, Selector::from_map)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.select(&selector, Some(namespace)))
+        self.build_rows(py, &view, view.select(&selector, Some(namespace)))
     }
 }
 

@@ -97,7 +97,7 @@ impl Dns {
 
     /// Return how many queries were answered here, and how many were forwarded.
     fn counts(&self) -> (u64, u64) {
-        self.0.counts()
+        self.0.query_counts()
     }
 }
 

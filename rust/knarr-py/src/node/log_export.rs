@@ -32,7 +32,7 @@ impl LogExport {
     }
 
     fn namespace_lines(&self, py: Python<'_>) -> Vec<usize> {
-        py.detach(|| self.0.lock().namespace_lines())
+        py.detach(|| self.0.lock().namespace_line_counts())
     }
 
     fn encode<'py>(&self, py: Python<'py>, start: usize, stop: usize, id: &str) -> PyResult<Bound<'py, PyBytes>> {

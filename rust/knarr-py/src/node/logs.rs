@@ -145,7 +145,7 @@ impl LogStore {
 
     /// Stop following the files at or below `prefix` that are gone.
     fn forget(&self, py: Python<'_>, prefix: PathBuf) -> PyResult<()> {
-        Ok(py.detach(|| self.0.forget(&prefix))?)
+        Ok(py.detach(|| self.0.untrack_removed(&prefix))?)
     }
 
     fn set_max_bytes(&self, py: Python<'_>, max_bytes: u64) -> PyResult<()> {

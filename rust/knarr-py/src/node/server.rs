@@ -32,7 +32,7 @@ struct NodeCall {
 }
 
 impl NodeCall {
-    fn answer(&self, reply: NodeReply) -> PyResult<()> {
+    fn send_reply(&self, reply: NodeReply) -> PyResult<()> {
         let answer =
             self.answer.lock().take().ok_or_else(|| PyRuntimeError::new_err("the call was already answered"))?;
         // Sending fails only if the client has disconnected.
@@ -51,14 +51,14 @@ impl NodeCall {
     /// Send a complete response. Raises RuntimeError if the call was already answered.
     #[pyo3(signature = (code, content_type, body, headers=Vec::new()))]
     fn respond(&self, code: u16, content_type: String, body: Vec<u8>, headers: Vec<(String, String)>) -> PyResult<()> {
-        self.answer(NodeReply::Response(ColdReply { code, content_type, body: body.into(), headers }))
+        self.send_reply(NodeReply::Response(ColdReply { code, content_type, body: body.into(), headers }))
     }
 
     /// Start a response in pieces, with `write` and then `end`.
     fn begin(&self, code: u16, content_type: String) -> PyResult<()> {
         let (writer, body) = stream_pair();
         let body = ColdBody::Stream(body);
-        self.answer(NodeReply::Response(ColdReply { code, content_type, body, headers: Vec::new() }))?;
+        self.send_reply(NodeReply::Response(ColdReply { code, content_type, body, headers: Vec::new() }))?;
         *self.writer.lock() = Some(writer);
         Ok(())
     }
@@ -90,7 +90,7 @@ impl NodeCall {
     /// Forward the client's upgrade (exec, attach, port-forward) to this CRI streaming URL.
     fn proxy(&self, url: String) -> PyResult<()> {
         let (writer, session) = stream_pair();
-        self.answer(NodeReply::Upgrade(url, session))?;
+        self.send_reply(NodeReply::Upgrade(url, session))?;
         *self.writer.lock() = Some(writer);
         Ok(())
     }
@@ -196,7 +196,7 @@ impl NodeServer {
 
     /// Reject the certificates of a host that joined before `valid_from` (seconds since the epoch).
     fn revoke(&self, host: &str, valid_from: i64) {
-        self.core.revocations.set(host, valid_from);
+        self.core.revocations.set_valid_from(host, valid_from);
     }
 
     /// Stop serving; streams are closed after a second.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use knarr_authz::{Attributes, Target};
 use knarr_base::{BoxFuture, Rng, User};
 use knarr_io::scheduler::{
-    Bind, SchedulerOptions, SchedulerThread, ServerParts, Setup, configuration as configurations,
+    Bind, SchedulerOptions, SchedulerSetup, SchedulerThread, ServerParts, configuration as configurations,
 };
 use knarr_io::{SystemClock, SystemRng};
 use knarr_machinery::{Api, Status};
@@ -99,8 +99,10 @@ impl RemoteScheduler {
         let (options, runtime) = (parse_options(configuration)?, runtime()?.handle().clone());
         let remote = Arc::new(RemoteCluster::new(transport.client.clone(), runtime.clone()));
         let rng: Box<dyn Fn() -> Box<dyn Rng> + Send> = Box::new(|| Box::new(SystemRng::new()));
-        let thread =
-            SchedulerThread::spawn(remote.clone(), Setup { clock: Arc::new(SystemClock), rng, runtime, options });
+        let thread = SchedulerThread::spawn(
+            remote.clone(),
+            SchedulerSetup { clock: Arc::new(SystemClock), rng, runtime, options },
+        );
         Ok(RemoteScheduler { remote, thread: Mutex::new(Some(thread)) })
     }
 

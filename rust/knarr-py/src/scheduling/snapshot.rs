@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use knarr_scheduler::changes::{SUBJECTS, default_namespace};
+use knarr_scheduler::changes::{WATCHED_KINDS, default_namespace};
 use knarr_scheduler::pod::Pod;
 use knarr_scheduler::{Decisions, Options, PluginResult, Problem, configuration, problem};
 use knarr_schema::CompiledKind;
@@ -63,7 +63,7 @@ impl Snapshot {
     fn kinds() -> Vec<String> {
         let word =
             |group: &str, plural: &str| if group.is_empty() { plural.into() } else { format!("{plural}.{group}") };
-        SUBJECTS.iter().map(|(_, group, plural, _)| word(group, plural)).collect()
+        WATCHED_KINDS.iter().map(|(_, group, plural, _)| word(group, plural)).collect()
     }
 
     fn fork(&self, py: Python<'_>) -> Self {
@@ -99,7 +99,7 @@ impl Snapshot {
     ) -> PyResult<DecisionFields<'py>> {
         let mut read = Vec::with_capacity(pods.len());
         read_in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::of)))?;
-        self.finish(py, read, opinions)
+        self.schedule_pods(py, read, opinions)
     }
 
     fn decide_waiting<'py>(
@@ -109,7 +109,7 @@ impl Snapshot {
         opinions: Vec<PluginResults>,
     ) -> PyResult<DecisionFields<'py>> {
         let pods = py.detach(|| self.0.lock().first_waiting(count));
-        self.finish(py, pods, opinions)
+        self.schedule_pods(py, pods, opinions)
     }
 
     /// Schedule copies of a template. `cpu` and `memory` hold an i64 for each pod.
@@ -131,9 +131,9 @@ impl Snapshot {
         }
         let pods = py.detach(|| {
             let each = cpu.iter().zip(&memory).enumerate();
-            each.map(|(number, (cpu, memory))| template.numbered(number, *cpu, *memory)).collect()
+            each.map(|(number, (cpu, memory))| template.numbered_copy(number, *cpu, *memory)).collect()
         });
-        self.finish(py, pods, Vec::new())
+        self.schedule_pods(py, pods, Vec::new())
     }
 
     /// Return (chosen_node, failure_reason, node_reports) for a pod, or None if there is no decision about it.
@@ -157,7 +157,7 @@ impl Snapshot {
 }
 
 impl Snapshot {
-    fn finish<'py>(
+    fn schedule_pods<'py>(
         &self,
         py: Python<'py>,
         mut pods: Vec<Pod>,
@@ -219,7 +219,7 @@ fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
     check(&object)?; // Unlike the decoder, this names the field in its errors.
     let names_scheduler = !object.str_at(&["spec", "schedulerName"]).is_empty();
     let mut decoded = kind.decode(object).map_err(|error| format!("{subject}: {error}"))?.value;
-    kind.default(&mut decoded);
+    kind.apply_defaults(&mut decoded);
     if kind.kind.as_str() == "Pod" && !names_scheduler {
         decoded.set_path(&["spec", "schedulerName"], ""); // An empty name selects the first profile.
     }

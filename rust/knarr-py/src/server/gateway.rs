@@ -12,7 +12,7 @@ use knarr_base::Term;
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::oidc::Configuration;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
-use knarr_gateway::cold::Reads;
+use knarr_gateway::cold::ResourceAlias;
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
 use knarr_gateway::proxy::Kubelets;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::server::machinery::PyMachinery;
-use crate::server::routes::{Handlers, PyColdRequest, PyRoute};
+use crate::server::routes::{HandlerPool, PyColdRequest, PyRoute};
 use crate::server::user::{PyUser, extract_user};
 
 /// Code, content type, body and headers of the response to a request from this process.
@@ -49,7 +49,7 @@ struct Listener {
 pub(crate) struct Gateway {
     core: Arc<Core>,
     client_ca: Mutex<Vec<u8>>,
-    handlers: Arc<Handlers>,
+    handlers: Arc<HandlerPool>,
     stop: watch::Sender<bool>,
     listeners: Mutex<Vec<Listener>>,
     serving: Mutex<Vec<tokio::task::JoinHandle<std::io::Result<()>>>>,
@@ -107,7 +107,7 @@ impl Gateway {
         Ok(Self {
             core,
             client_ca: Mutex::new(client_ca),
-            handlers: Arc::new(Handlers::start()?),
+            handlers: Arc::new(HandlerPool::start()?),
             stop,
             listeners: Mutex::default(),
             serving: Mutex::default(),
@@ -123,7 +123,7 @@ impl Gateway {
     /// - reads: the fields of each [`ResourceAlias`], in order.
     #[pyo3(signature = (method, pattern, handler, *, authorizes=false, reads=Vec::new()))]
     fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool, reads: Vec<[String; 5]>) {
-        let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| Reads {
+        let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| ResourceAlias {
             resource,
             subresource,
             namespace_from,

@@ -212,7 +212,7 @@ impl PyMachinery {
         Arc::clone(&self.machinery)
     }
 
-    fn entry(&self, group: &str, version: &str, plural: &str) -> PyResult<Arc<KindEntry>> {
+    fn find_kind(&self, group: &str, version: &str, plural: &str) -> PyResult<Arc<KindEntry>> {
         self.machinery
             .registry()
             .find(group, version, plural)
@@ -285,7 +285,7 @@ impl PyMachinery {
                 hooks.push(((compiled.group.to_string(), compiled.kind.to_string(), step), hook.unbind()));
             }
         }
-        let all = CompiledKind::link(all).map_err(value_error)?;
+        let all = CompiledKind::link_versions(all).map_err(value_error)?;
         lock(&self.hooks.queue.hooks).extend(hooks);
         self.machinery.add_kinds(all);
         Ok(())
@@ -293,7 +293,7 @@ impl PyMachinery {
 
     /// Stops serving a kind. Its stored objects remain. Raises KeyError if it is not served.
     fn remove_kind(&self, group: &str, version: &str, plural: &str) -> PyResult<()> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         self.machinery.remove_kind(group, version, plural);
         let compiled = &entry.compiled;
         let registry = self.machinery.registry();
@@ -307,7 +307,7 @@ impl PyMachinery {
 
     /// The names of a cluster-scoped kind's objects, each with its revision. Raises KeyError if it is not served.
     fn revisions(&self, group: &str, version: &str, plural: &str) -> PyResult<Vec<(String, u64)>> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let (from, to) = entry.range("");
         let mut found = Vec::new();
         let visit = &mut |key: &Bytes, record: &Arc<Record>| {
@@ -374,7 +374,7 @@ impl PyMachinery {
         let form = if accept.contains("as=Table") { Form::Table { version: "v1" } } else { Form::Object };
         let request = Request {
             verb,
-            kind: self.entry(group, version, plural)?,
+            kind: self.find_kind(group, version, plural)?,
             namespace: namespace.into(),
             name: name.into(),
             subresource: subresource.into(),
@@ -403,7 +403,7 @@ impl PyMachinery {
         plural: &str,
         object: &Bound<'py, PyAny>,
     ) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let decoded = entry.compiled.decode(from_python(object)?).map_err(value_error)?;
         Ok((to_python(py, &decoded.value)?, decoded.unknown))
     }
@@ -417,9 +417,9 @@ impl PyMachinery {
         plural: &str,
         object: &Bound<'py, PyAny>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let mut value = from_python(object)?;
-        entry.compiled.default(&mut value);
+        entry.compiled.apply_defaults(&mut value);
         to_python(py, &value)
     }
 
@@ -432,7 +432,7 @@ impl PyMachinery {
         plural: &str,
         object: &Bound<'_, PyAny>,
     ) -> PyResult<Vec<Py<PyAny>>> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         field_errors_to_python(py, &entry.compiled.validate_create(&from_python(object)?))
     }
 
@@ -449,7 +449,7 @@ impl PyMachinery {
         old: &Bound<'_, PyAny>,
         subresource: &str,
     ) -> PyResult<Vec<Py<PyAny>>> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let (new, old) = (from_python(new)?, from_python(old)?);
         field_errors_to_python(py, &entry.compiled.validate_update(&new, &old, Subresource::from_name(subresource)))
     }
@@ -467,7 +467,7 @@ impl PyMachinery {
         how: &str,
     ) -> PyResult<Bound<'py, PyAny>> {
         use knarr_schema::patch::{json_patch, merge_patch, strategic};
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let (object, patch) = (from_python(object)?, from_python(patch)?);
         let patched = match how {
             "json" => json_patch(object, &patch),
@@ -492,7 +492,7 @@ impl PyMachinery {
         manager: &str,
         force: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let manager = Manager::new(manager, "", entry.api_version.clone());
         let (live, config) = (from_python(live)?, from_python(config)?);
         let now = SystemClock.wall();
@@ -511,7 +511,7 @@ impl PyMachinery {
         plural: &str,
         object: &Bound<'py, PyAny>,
     ) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyAny>)> {
-        let entry = self.entry(group, version, plural)?;
+        let entry = self.find_kind(group, version, plural)?;
         let columns = Value::List(entry.compiled.columns.definitions());
         let now = SystemClock.wall();
         let cells = entry.compiled.columns.cells(&from_python(object)?, now);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use knarr_machinery::Machinery;
-use knarr_store::{Bounds, KeySpace};
+use knarr_store::{KeySpace, StoreLimits};
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
@@ -35,7 +35,7 @@ impl Quota {
     fn set(&self, py: Python<'_>, bytes: usize) {
         py.detach(|| {
             self.machinery.set_quota(bytes);
-            self.store.get().set_bounds(Bounds::for_quota(bytes));
+            self.store.get().set_bounds(StoreLimits::for_quota(bytes));
         });
     }
 

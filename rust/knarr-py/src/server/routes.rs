@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
 use knarr_base::BoxFuture;
-use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest, Reads, Reservation, ThreadShares};
+use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest, Reservation, ResourceAlias, ThreadShares};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -84,7 +84,7 @@ struct Job {
 
 /// The threads that call handlers. There is one at first, and another one is added when a request finds all of them
 /// busy, because a handler may wait for a response from its own server.
-pub(crate) struct Handlers {
+pub(crate) struct HandlerPool {
     shares: ThreadShares,
     jobs: SyncSender<Job>,
     queue: Arc<Mutex<Receiver<Job>>>,
@@ -93,7 +93,7 @@ pub(crate) struct Handlers {
     threads: AtomicUsize,
 }
 
-impl Handlers {
+impl HandlerPool {
     pub fn start() -> std::io::Result<Self> {
         let (jobs, queue) = sync_channel::<Job>(2 * COLD_THREADS);
         let handlers = Self {
@@ -149,9 +149,9 @@ impl Handlers {
 /// A Python callable as a cold route: `handler(request) -> (code, content_type, body[, headers])`.
 pub(crate) struct PyRoute {
     pub handler: Arc<Py<PyAny>>,
-    pub handlers: Arc<Handlers>,
+    pub handlers: Arc<HandlerPool>,
     pub authorizes: bool,
-    pub reads: Vec<Reads>,
+    pub reads: Vec<ResourceAlias>,
 }
 
 impl ColdHandler for PyRoute {
@@ -159,7 +159,7 @@ impl ColdHandler for PyRoute {
         self.authorizes
     }
 
-    fn reads(&self) -> &[Reads] {
+    fn reads(&self) -> &[ResourceAlias] {
         &self.reads
     }
 

@@ -70,7 +70,7 @@ impl Encryption {
 
     #[staticmethod]
     fn shared_key<'py>(py: Python<'py>, secret: &[u8]) -> Bound<'py, PyBytes> {
-        PyBytes::new(py, &knarr_encryption::shared_key(secret))
+        PyBytes::new(py, &knarr_encryption::derive_handover_key(secret))
     }
 
     #[staticmethod]

@@ -10,7 +10,7 @@ use knarr_etcd::EtcdStore;
 use knarr_io::members::{self, TlsFiles};
 use knarr_io::{LocalStore, Options, SystemClock};
 use knarr_raft::{Checkpoint, Identity};
-use knarr_store::{Bounds, KeySpace, Store as _};
+use knarr_store::{KeySpace, Store as _, StoreLimits};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
@@ -50,9 +50,9 @@ impl Store {
         }
     }
 
-    pub(crate) fn set_bounds(&self, bounds: Bounds) {
+    pub(crate) fn set_bounds(&self, bounds: StoreLimits) {
         match &self.inner {
-            Backend::Embedded(store) => store.set_bounds(bounds),
+            Backend::Embedded(store) => store.set_limits(bounds),
             Backend::Etcd(store) => store.set_history_bytes_max(bounds.history_bytes_max),
         }
     }

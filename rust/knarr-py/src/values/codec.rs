@@ -90,19 +90,19 @@ pub fn to_python_as<'py>(
 /// more than 64 bits, floats that are not finite, strings with lone surrogates, and too deep nesting (including
 /// cycles).
 pub fn from_python(object: &Bound<'_, PyAny>) -> PyResult<Value> {
-    convert(object, 0)
+    from_python_at_depth(object, 0)
 }
 
 fn to_text<'a>(s: &'a Bound<'_, PyString>) -> PyResult<std::borrow::Cow<'a, str>> {
     s.to_cow().map_err(|_| CodecError::new_err("a string with lone surrogates cannot be converted to JSON"))
 }
 
-fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
     if depth > json::DEPTH_MAX {
         return Err(codec_error(Error::TooDeep));
     }
     let items = |iter: &mut dyn Iterator<Item = Bound<'_, PyAny>>| {
-        Ok(Value::List(iter.map(|i| convert(&i, depth + 1)).collect::<PyResult<_>>()?))
+        Ok(Value::List(iter.map(|i| from_python_at_depth(&i, depth + 1)).collect::<PyResult<_>>()?))
     };
     if let Ok(s) = object.cast::<PyString>() {
         return Ok(Value::from(&*to_text(s)?));
@@ -113,7 +113,7 @@ fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
             let Ok(key) = k.cast::<PyString>() else {
                 return Err(PyTypeError::new_err(format!("keys are strings, not {}", k.get_type().name()?)));
             };
-            map.insert(&*to_text(key)?, convert(&v, depth + 1)?);
+            map.insert(&*to_text(key)?, from_python_at_depth(&v, depth + 1)?);
         }
         return Ok(Value::Map(map));
     }

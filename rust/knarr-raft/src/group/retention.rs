@@ -17,7 +17,7 @@ impl Group {
     /// Drops the applied entries that no member is likely to need.
     pub(super) fn trim_entry_cache(&mut self) {
         let applied = self.applied.0;
-        if self.membership.is_alone(self.identity.id) {
+        if self.membership.is_only_member(self.identity.id) {
             self.node.mut_store().trim(applied, 0);
             return;
         }
@@ -33,7 +33,7 @@ impl Group {
     /// The last entry that can be dropped, considering only members that were active within `ticks`.
     fn last_droppable_index(&self, ticks: u64) -> u64 {
         let own = self.pending_snapshot.map_or(self.applied.0, |begun| begun.0.min(self.applied.0));
-        if !self.leads() {
+        if !self.is_leader() {
             return own;
         }
         let counts = |id: MemberId| {

@@ -6,7 +6,7 @@ use super::Group;
 use crate::error::LogError;
 use crate::log::prepare_spare;
 use crate::metadata::Snapshot;
-use crate::storage::metadata;
+use crate::storage::to_raft_metadata;
 
 impl Group {
     /// Bytes added to the log since the last snapshot began.
@@ -35,11 +35,11 @@ impl Group {
         // Do not replace a newer snapshot that was received from another member.
         if self.newest_snapshot.as_ref().is_none_or(|newest| newest.index <= snapshot.index) {
             let tail = self.node.mut_store();
-            tail.snapshot = Some(metadata(snapshot));
+            tail.snapshot = Some(to_raft_metadata(snapshot));
             tail.wants_snapshot.set(false);
             self.newest_snapshot = Some(snapshot.clone());
         }
-        Ok(self.log.release(snapshot.index.0)?)
+        Ok(self.log.remove_segments_through(snapshot.index.0)?)
     }
 
     /// Continues the log in a new segment, and returns its number; None if the disk has no space for it.

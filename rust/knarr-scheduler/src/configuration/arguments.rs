@@ -4,52 +4,54 @@ use knarr_value::Value;
 
 use super::{Field, Problem, Problems};
 use crate::pod::spread;
-use crate::profile::{Fit, Profile};
+use crate::profile::{Profile, ScoringStrategy};
 
-const PERCENT: &str = "not in valid range [0, 100]";
-const ABSOLUTE: &str = "not in valid range [0, inf)";
-const TIMEOUT: &str = "invalid BindTimeoutSeconds, should not be a negative value";
-const POSITIVE: &str = "not in valid range (0, inf)";
+const PERCENT_RANGE_MESSAGE: &str = "not in valid range [0, 100]";
+const NON_NEGATIVE_MESSAGE: &str = "not in valid range [0, inf)";
+const BIND_TIMEOUT_MESSAGE: &str = "invalid BindTimeoutSeconds, should not be a negative value";
+const POSITIVE_MESSAGE: &str = "not in valid range (0, inf)";
 
 /// Applies one item of `pluginConfig` to the profile.
-pub fn read(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
+pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
     let fields = item.fields(&["name", "args"], problems);
-    let name = fields.iter().find(|field| field.is("name")).map_or("", |name| name.text(problems));
-    let Some(args) = fields.iter().find(|field| field.is("args")) else { return };
+    let name = fields.iter().find(|field| field.has_name("name")).map_or("", |name| name.read_string(problems));
+    let Some(args) = fields.iter().find(|field| field.has_name("args")) else { return };
     let with_type = |known: &[&'static str]| [known, &["apiVersion", "kind"]].concat();
     match name {
         "InterPodAffinity" => {
             let known = with_type(&["hardPodAffinityWeight", "ignorePreferredTermsOfExistingPods"]);
             for field in args.fields(&known, problems) {
-                if field.is("hardPodAffinityWeight") {
-                    profile.settings.hard_affinity_weight = field.number(0, 100, PERCENT, problems);
-                } else if field.is("ignorePreferredTermsOfExistingPods") {
-                    profile.settings.ignore_preferences_of_others = field.flag(problems);
+                if field.has_name("hardPodAffinityWeight") {
+                    profile.settings.hard_affinity_weight = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems);
+                } else if field.has_name("ignorePreferredTermsOfExistingPods") {
+                    profile.settings.ignore_preferences_of_others = field.read_bool(problems);
                 }
             }
         }
-        "PodTopologySpread" => spread(args, profile, problems),
+        "PodTopologySpread" => read_spread_args(args, profile, problems),
         "NodeResourcesFit" => {
             for field in args.fields(&with_type(&["scoringStrategy"]), problems) {
-                if field.is("scoringStrategy") {
-                    profile.fit = fit(&field, problems);
+                if field.has_name("scoringStrategy") {
+                    profile.fit = read_scoring_strategy(&field, problems);
                 }
             }
         }
         "VolumeBinding" => {
             for field in args.fields(&with_type(&["bindTimeoutSeconds"]), problems) {
-                if field.is("bindTimeoutSeconds") {
-                    profile.bind_timeout_seconds = field.number(0, i64::from(i32::MAX), TIMEOUT, problems) as u64;
+                if field.has_name("bindTimeoutSeconds") {
+                    profile.bind_timeout_seconds =
+                        field.read_integer(0, i64::from(i32::MAX), BIND_TIMEOUT_MESSAGE, problems) as u64;
                 }
             }
         }
         "DefaultPreemption" => {
             let known = with_type(&["minCandidateNodesPercentage", "minCandidateNodesAbsolute"]);
             for field in args.fields(&known, problems) {
-                if field.is("minCandidateNodesPercentage") {
-                    profile.candidates_percent = field.number(0, 100, PERCENT, problems) as usize;
-                } else if field.is("minCandidateNodesAbsolute") {
-                    profile.candidates_min = field.number(0, i64::from(i32::MAX), ABSOLUTE, problems) as usize;
+                if field.has_name("minCandidateNodesPercentage") {
+                    profile.candidates_percent = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems) as usize;
+                } else if field.has_name("minCandidateNodesAbsolute") {
+                    profile.candidates_min =
+                        field.read_integer(0, i64::from(i32::MAX), NON_NEGATIVE_MESSAGE, problems) as usize;
                 }
             }
             if profile.candidates_percent == 0 && profile.candidates_min == 0 {
@@ -64,11 +66,11 @@ pub fn read(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
     }
 }
 
-fn spread(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
+fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
     let fields = args.fields(&["defaultConstraints", "defaultingType", "apiVersion", "kind"], problems);
-    let find = |name: &str| fields.iter().find(|field| field.is(name));
+    let find = |name: &str| fields.iter().find(|field| field.has_name(name));
     let listed = match find("defaultingType") {
-        Some(field) => match field.one_of(&["System", "List"], problems) {
+        Some(field) => match field.read_choice(&["System", "List"], problems) {
             Some(position) => position == 1,
             None => return,
         },
@@ -87,7 +89,7 @@ fn spread(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
             items.iter().for_each(|item| check_constraint(item, problems));
             let spec = Value::List(items.iter().map(|item| item.value.clone()).collect());
             let spec = knarr_value::value!({ "topologySpreadConstraints": (spec) });
-            profile.settings.default_constraints = spread::constraints(&spec, &[]);
+            profile.settings.default_constraints = spread::parse_constraints(&spec, &[]);
             profile.settings.system_defaults = false;
         }
     }
@@ -96,7 +98,7 @@ fn spread(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
 fn check_constraint(item: &Field<'_>, problems: &mut Problems) {
     let fields = item.fields(&["maxSkew", "topologyKey", "whenUnsatisfiable"], problems);
     let mut field = |name: &str, missing: &str| {
-        let found = fields.iter().find(|field| field.is(name) && field.value.as_str() != Some(""));
+        let found = fields.iter().find(|field| field.has_name(name) && field.value.as_str() != Some(""));
         if found.is_none() {
             problems.push(Problem { field: format!("{}.{name}", item.path), message: missing.into() });
         }
@@ -106,18 +108,18 @@ fn check_constraint(item: &Field<'_>, problems: &mut Problems) {
     field("topologyKey", "Required value: can not be empty");
     let action = field("whenUnsatisfiable", "Required value: can not be empty");
     if let Some(skew) = skew {
-        skew.number(1, i64::from(i32::MAX), POSITIVE, problems);
+        skew.read_integer(1, i64::from(i32::MAX), POSITIVE_MESSAGE, problems);
     }
     if let Some(action) = action {
-        action.one_of(&["DoNotSchedule", "ScheduleAnyway"], problems);
+        action.read_choice(&["DoNotSchedule", "ScheduleAnyway"], problems);
     }
 }
 
-fn fit(strategy: &Field<'_>, problems: &mut Problems) -> Fit {
-    let mut fit = Fit::default();
+fn read_scoring_strategy(strategy: &Field<'_>, problems: &mut Problems) -> ScoringStrategy {
+    let mut fit = ScoringStrategy::default();
     for field in strategy.fields(&["type", "resources"], problems) {
-        if field.is("type") {
-            match field.one_of(&["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"], problems) {
+        if field.has_name("type") {
+            match field.read_choice(&["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"], problems) {
                 Some(2) => field.report(problems, "knarr supports LeastAllocated and MostAllocated"),
                 position => fit.most = position == Some(1),
             }
@@ -128,12 +130,12 @@ fn fit(strategy: &Field<'_>, problems: &mut Problems) -> Fit {
             let fields = resource.fields(&["name", "weight"], problems);
             let name = resource.value.str_at(&["name"]);
             let why = format!("resource weight of {name} not in valid range (0, 100]");
-            let weight = fields.iter().find(|field| field.is("weight"));
-            let weight = weight.map_or(1, |weight| weight.number(1, 100, &why, problems));
+            let weight = fields.iter().find(|field| field.has_name("weight"));
+            let weight = weight.map_or(1, |weight| weight.read_integer(1, 100, &why, problems));
             match name {
                 "cpu" => fit.cpu = weight,
                 "memory" => fit.memory = weight,
-                _ => resource.invalid(problems, "knarr scores by cpu and memory only"),
+                _ => resource.report_invalid(problems, "knarr scores by cpu and memory only"),
             }
         }
     }

@@ -3,10 +3,10 @@
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::SCORE_MAX;
-use crate::pod::Demands;
-use crate::profile::Fit;
+use crate::pod::SchedulingConstraints;
+use crate::profile::ScoringStrategy;
 
-pub fn score(fit: &Fit, nodes: &Nodes, at: Ordinal, demands: &Demands) -> i64 {
+pub fn score(fit: &ScoringStrategy, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
     let i = at.index();
     let cpu = (nodes.milli_cpu[i], nodes.nonzero_milli_cpu[i].saturating_add(demands.nonzero.0), fit.cpu);
     let memory = (nodes.memory[i], nodes.nonzero_memory[i].saturating_add(demands.nonzero.1), fit.memory);

@@ -3,13 +3,13 @@
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::SCORE_MAX;
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
-pub fn applies(demands: &Demands) -> bool {
+pub fn applies(demands: &SchedulingConstraints) -> bool {
     demands.requests.milli_cpu != 0 || demands.requests.memory != 0
 }
 
-pub fn score(nodes: &Nodes, at: Ordinal, demands: &Demands) -> i64 {
+pub fn score(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
     let i = at.index();
     let cpu = fraction(nodes.milli_cpu[i], nodes.used_milli_cpu[i].saturating_add(demands.requests.milli_cpu));
     let memory = fraction(nodes.memory[i], nodes.used_memory[i].saturating_add(demands.requests.memory));

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use crate::budgets::Budgets;
 use crate::nodes::Ordinal;
-use crate::plugins::{Reason, load_filter, reasons};
+use crate::plugins::{Reason, passes_load_filters, rejection_reasons};
 use crate::pod::Pod;
 use crate::profile::Profile;
 use crate::state::{Request, State};
@@ -27,7 +27,7 @@ pub fn candidates_wanted(profile: &Profile, nodes: usize) -> usize {
 
 /// The smallest set of `lower` that must be evicted so that the pod fits on the node. Errors: what is lacking even
 /// without all of them.
-pub fn victims<'p>(
+pub fn select_victims<'p>(
     state: &mut State,
     at: Ordinal,
     request: &Request,
@@ -37,40 +37,40 @@ pub fn victims<'p>(
     // Save the stamp: all pods are put back afterwards, so the node's cached scores stay valid.
     let stamp = state.nodes.stamp[at.index()];
     state.relations.is_simulating = true;
-    lower.iter().for_each(|pod| state.load(at, pod, -1));
+    lower.iter().for_each(|pod| state.add_pod_load(at, pod, -1));
     if !fits(state, at, request) {
-        let reasons = reasons(state, at, request);
-        lower.iter().for_each(|pod| state.load(at, pod, 1));
+        let reasons = rejection_reasons(state, at, request);
+        lower.iter().for_each(|pod| state.add_pod_load(at, pod, 1));
         state.relations.is_simulating = false;
         state.nodes.stamp[at.index()] = stamp;
         return Err(reasons);
     }
-    lower.sort_by_key(|pod| importance(pod));
+    lower.sort_by_key(|pod| importance_key(pod));
     let (protected, others) = budgets.partition(lower);
     let mut stays = |pod: &&Pod| {
-        state.load(at, pod, 1);
+        state.add_pod_load(at, pod, 1);
         let fits = fits(state, at, request);
         if !fits {
-            state.load(at, pod, -1);
+            state.add_pod_load(at, pod, -1);
         }
         fits
     };
     let mut pods: Vec<&Pod> = protected.into_iter().filter(|pod| !stays(pod)).collect();
     let violations = pods.len();
     pods.extend(others.into_iter().filter(|pod| !stays(pod)));
-    pods.iter().for_each(|pod| state.load(at, pod, 1));
+    pods.iter().for_each(|pod| state.add_pod_load(at, pod, 1));
     state.relations.is_simulating = false;
     state.nodes.stamp[at.index()] = stamp;
-    pods.sort_by_key(|pod| importance(pod));
+    pods.sort_by_key(|pod| importance_key(pod));
     Ok(Victims { pods, violations })
 }
 
 fn fits(state: &State, at: Ordinal, request: &Request) -> bool {
-    load_filter(state, at, request) && state.relations.allow(&request.rules, at.index())
+    passes_load_filters(state, at, request) && state.relations.allows_node(&request.rules, at.index())
 }
 
 /// More important pods sort lower: by priority, then by running time.
-fn importance(pod: &Pod) -> (Reverse<i64>, i64) {
+fn importance_key(pod: &Pod) -> (Reverse<i64>, i64) {
     (Reverse(pod.priority), pod.started)
 }
 
@@ -79,7 +79,7 @@ fn importance(pod: &Pod) -> (Reverse<i64>, i64) {
 pub type PreemptionCost = (usize, i64, i64, usize, Reverse<Option<i64>>);
 
 impl Victims<'_> {
-    pub fn loss(&self) -> PreemptionCost {
+    pub fn cost(&self) -> PreemptionCost {
         let highest = self.pods.first().map_or(i64::MIN, |pod| pod.priority);
         // Offset the priorities, which may be negative, so that an extra victim never lowers the cost.
         let sum: i64 = self.pods.iter().map(|pod| pod.priority + (1 << 31)).sum();

@@ -1,7 +1,7 @@
 //! DynamicResources: a pod with device claims fits on no node, because nothing allocates devices in knarr.
 
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
-pub fn passes(demands: &Demands) -> bool {
+pub fn passes(demands: &SchedulingConstraints) -> bool {
     !demands.devices
 }

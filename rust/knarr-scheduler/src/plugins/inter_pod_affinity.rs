@@ -10,41 +10,49 @@ use fixedbitset::FixedBitSet;
 
 use super::{Reason, SCORE_MAX};
 use crate::nodes::Ordinal;
-use crate::pod::affinity::{PodSelector, Role};
-use crate::profile::Settings;
-use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules};
+use crate::pod::affinity::{PodSelector, TermKind};
+use crate::profile::InterPodSettings;
+use crate::relations::{CountedPods, FamilyKey, Preferences, Relations, Rules, TallyDefinition};
 
 /// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
-pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
-    let of = |role: Role| pod.ties.terms.iter().filter(move |term| term.role == role);
-    let near: Arc<[PodSelector]> = of(Role::Near).map(|term| term.who.clone()).collect();
+pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut Rules) {
+    let of = |role: TermKind| pod.ties.terms.iter().filter(move |term| term.role == role);
+    let near: Arc<[PodSelector]> = of(TermKind::Near).map(|term| term.who.clone()).collect();
     let namespace = relations.labels_of(&pod.namespace);
     rules.first = near.iter().all(|who| who.selects(&pod.namespace, namespace, &pod.labels));
-    for term in of(Role::Near) {
-        rules.affinity.push(relations.tally_of(Definition::by(term.topology.clone(), Pods::Selected(near.clone()))));
+    for term in of(TermKind::Near) {
+        rules.affinity.push(
+            relations
+                .tally_of(TallyDefinition::by_topology(term.topology.clone(), CountedPods::Selected(near.clone()))),
+        );
     }
-    for term in of(Role::Apart) {
-        let pods = Pods::Selected(Arc::new([term.who.clone()]));
-        rules.anti_affinity.push(relations.tally_of(Definition::by(term.topology.clone(), pods)));
+    for term in of(TermKind::Apart) {
+        let pods = CountedPods::Selected(Arc::new([term.who.clone()]));
+        rules.anti_affinity.push(relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods)));
     }
-    let excluding = relations.matching_terms(pod, |role| role == Role::Apart);
+    let excluding = relations.matching_terms(pod, |role| role == TermKind::Apart);
     rules.existing_anti_affinity.extend(excluding.into_iter().map(|(_, tally)| tally));
 }
 
 /// Adds the tallies for preferred terms.
-pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identity, preferences: &mut Preferences) {
+pub fn add_preferences(
+    relations: &mut Relations,
+    settings: &InterPodSettings,
+    pod: &FamilyKey,
+    preferences: &mut Preferences,
+) {
     for term in &pod.ties.terms {
-        if let Role::Prefers(weight) = term.role {
-            let pods = Pods::Selected(Arc::new([term.who.clone()]));
-            let tally = relations.tally_of(Definition::by(term.topology.clone(), pods));
+        if let TermKind::Prefers(weight) = term.role {
+            let pods = CountedPods::Selected(Arc::new([term.who.clone()]));
+            let tally = relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods));
             preferences.weighted.push((weight, tally));
         }
     }
     if settings.ignore_preferences_of_others && preferences.weighted.is_empty() {
         return;
     }
-    for (role, tally) in relations.matching_terms(pod, |role| role != Role::Apart) {
-        let weight = if let Role::Prefers(weight) = role { weight } else { settings.hard_affinity_weight };
+    for (role, tally) in relations.matching_terms(pod, |role| role != TermKind::Apart) {
+        let weight = if let TermKind::Prefers(weight) = role { weight } else { settings.hard_affinity_weight };
         if weight != 0 {
             preferences.weighted.push((weight, tally));
         }
@@ -52,13 +60,13 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
 }
 
 /// Whether no pod matches the affinity terms yet, and this pod matches them itself.
-fn is_first(relations: &Relations, rules: &Rules) -> bool {
+fn is_first_matching_pod(relations: &Relations, rules: &Rules) -> bool {
     rules.first && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
 }
 
 /// Removes the nodes that do not fit.
-pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
-    let first = is_first(relations, rules);
+pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
+    let first = is_first_matching_pod(relations, rules);
     for id in &rules.affinity {
         let (tally, column) = relations.tally(*id);
         nodes.intersect_with(if first { &column.labelled } else { &tally.over });
@@ -69,10 +77,10 @@ pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
 }
 
 /// Returns the affinity rule that rejects the node, if any.
-pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     let over = |id: &usize| relations.tally(*id).0.over.contains(at);
     let labelled = |id: &usize| relations.tally(*id).1.labelled.contains(at);
-    let first = || is_first(relations, rules) && rules.affinity.iter().all(labelled);
+    let first = || is_first_matching_pod(relations, rules) && rules.affinity.iter().all(labelled);
     if !(rules.affinity.iter().all(over) || first()) {
         return Some(Reason::PodAffinity);
     }
@@ -90,7 +98,7 @@ pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal]
         let (tally, column) = relations.tally(*id);
         if tally.total != 0 {
             for (score, at) in scores.iter_mut().zip(nodes) {
-                *score += weight * tally.at(column, at.index());
+                *score += weight * tally.count_in_domain_of(column, at.index());
             }
         }
     }

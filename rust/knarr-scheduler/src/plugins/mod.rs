@@ -23,7 +23,7 @@ pub mod volume_restrictions;
 pub mod volume_zone;
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 use crate::profile::{PLUGINS, Plugin, Profile};
 pub use crate::reason::Reason;
 use crate::state::{Request, State};
@@ -32,7 +32,7 @@ use crate::state::{Request, State};
 pub const SCORE_MAX: i64 = 100;
 
 /// Why a node's own properties exclude it, according to one plugin.
-fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
+fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Option<Reason> {
     let unless = |passes: bool, reason: Reason| (!passes).then_some(reason);
     match plugin {
         Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, demands), Reason::Unschedulable),
@@ -47,34 +47,34 @@ fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &Demands)
 }
 
 /// Whether a node's own properties allow a class of pods. The results are kept in a bitmap.
-pub fn static_filter(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
-    let mut enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.has(*plugin));
+pub fn passes_static_filters(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
+    let mut enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
     enabled.all(|(plugin, ..)| static_failure(*plugin, nodes, at, demands).is_none())
 }
 
 /// Whether a node has room now. Relations between pods are not checked here.
-pub fn load_filter(state: &State, at: Ordinal, request: &Request) -> bool {
+pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> bool {
     let State { profile, nodes, .. } = state;
     let demands = &*request.demands;
-    (demands.ports.is_empty() || !profile.has(Plugin::NodePorts) || node_ports::passes(nodes, at, demands))
-        && (!profile.has(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, demands))
+    (demands.ports.is_empty() || !profile.is_enabled(Plugin::NodePorts) || node_ports::passes(nodes, at, demands))
+        && (!profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, demands))
         && (demands.disks.is_empty() && request.exclusive.is_empty()
-            || !profile.has(Plugin::VolumeRestrictions)
-            || volume_restrictions::failure(state, at, request).is_none())
-        && (!profile.has(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
+            || !profile.is_enabled(Plugin::VolumeRestrictions)
+            || volume_restrictions::rejection_reason(state, at, request).is_none())
+        && (!profile.is_enabled(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
         && volume_binding::unbound_failure(state, at, request).is_none()
-        && request.refusal(at).is_none()
+        && request.rejecting_plugin(at).is_none()
 }
 
 /// Returns the reasons of the first plugin that rejects the node, or none if it fits.
-pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
+pub fn rejection_reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
     let State { profile, nodes, relations, .. } = state;
     let Request { demands, rules, .. } = request;
     let of = |plugin: Plugin| -> Vec<Reason> {
         let one = match plugin {
             Plugin::NodePorts => (!node_ports::passes(nodes, at, demands)).then_some(Reason::Ports),
-            Plugin::NodeResourcesFit => return node_resources_fit::failures(nodes, at, demands),
-            Plugin::VolumeRestrictions => volume_restrictions::failure(state, at, request),
+            Plugin::NodeResourcesFit => return node_resources_fit::insufficient_resources(nodes, at, demands),
+            Plugin::VolumeRestrictions => volume_restrictions::rejection_reason(state, at, request),
             Plugin::NodeVolumeLimits => {
                 (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
             }
@@ -82,14 +82,15 @@ pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
                 let bound = volume_binding::bound_failure(nodes, at, demands);
                 return bound.into_iter().chain(volume_binding::unbound_failure(state, at, request)).collect();
             }
-            Plugin::PodTopologySpread => pod_topology_spread::failure(relations, rules, at.index()),
-            Plugin::InterPodAffinity => inter_pod_affinity::failure(relations, rules, at.index()),
+            Plugin::PodTopologySpread => pod_topology_spread::rejection_reason(relations, rules, at.index()),
+            Plugin::InterPodAffinity => inter_pod_affinity::rejection_reason(relations, rules, at.index()),
             _ => static_failure(plugin, nodes, at, demands),
         };
         one.into_iter().collect()
     };
-    let enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.has(*plugin));
-    let others = || request.refusal(at).map(|opinion| Reason::Other(opinion.why.clone())).into_iter().collect();
+    let enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
+    let others =
+        || request.rejecting_plugin(at).map(|opinion| Reason::Other(opinion.why.clone())).into_iter().collect();
     enabled.map(|(plugin, ..)| of(*plugin)).find(|reasons| !reasons.is_empty()).unwrap_or_else(others)
 }
 

@@ -1,8 +1,8 @@
 //! NodeName: a pod that names a node runs only there.
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     demands.placement.allows_node_name(&nodes.name[at.index()])
 }

@@ -3,9 +3,9 @@
 use knarr_pod::HostPort;
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     let taken = &nodes.ports[at.index()];
     demands.ports.iter().all(|wanted| {
         let key = |address: &str| (wanted.port, wanted.protocol.clone(), address.into());

@@ -5,9 +5,9 @@ use knarr_value::Str;
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::Reason;
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     let (i, requests) = (at.index(), &demands.requests);
     let fits = |request: i64, total: i64, used: i64| request == 0 || request <= total.saturating_sub(used);
     nodes.pods[i] < nodes.pods_max[i]
@@ -15,25 +15,25 @@ pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
         && fits(requests.memory, nodes.memory[i], nodes.used_memory[i])
         && fits(requests.storage, nodes.storage[i], nodes.used_storage[i])
         && requests.scalar.iter().all(|(name, request)| {
-            let (total, used) = nodes.scalar_of(at, name);
+            let (total, used) = nodes.scalar_resource(at, name);
             fits(*request, total, used)
         })
 }
 
 /// Whether the pod would fit on the node if it were empty.
-pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     let (i, requests) = (at.index(), &demands.requests);
     requests.milli_cpu <= nodes.milli_cpu[i]
         && requests.memory <= nodes.memory[i]
         && requests.storage <= nodes.storage[i]
-        && requests.scalar.iter().all(|(name, request)| *request <= nodes.scalar_of(at, name).0)
+        && requests.scalar.iter().all(|(name, request)| *request <= nodes.scalar_resource(at, name).0)
 }
 
 /// A pod can request 100,000 resources, and the reasons are collected for every node.
 const REASONS_MAX: usize = 64;
 
 /// The first insufficient resources, in kube-scheduler's order.
-pub fn failures(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
+pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Vec<Reason> {
     let (i, requests) = (at.index(), &demands.requests);
     let mut found = Vec::new();
     if nodes.pods[i] >= nodes.pods_max[i] {
@@ -52,7 +52,7 @@ pub fn failures(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
         if found.len() == REASONS_MAX {
             break;
         }
-        let (total, used) = nodes.scalar_of(at, name);
+        let (total, used) = nodes.scalar_resource(at, name);
         if *request > total.saturating_sub(used) {
             found.push(Reason::Insufficient(name.clone()));
         }

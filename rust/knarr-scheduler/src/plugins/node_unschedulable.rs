@@ -1,11 +1,11 @@
 //! NodeUnschedulable: a cordoned node accepts only pods that tolerate its taint.
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
+use crate::pod::SchedulingConstraints;
 
 /// The taint that corresponds to cordoning.
 const KEY: &str = "node.kubernetes.io/unschedulable";
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     !nodes.unschedulable[at.index()] || demands.placement.tolerates(KEY, "", "NoSchedule")
 }

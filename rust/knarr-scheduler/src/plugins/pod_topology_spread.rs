@@ -8,13 +8,13 @@ use knarr_value::LabelSelector;
 use super::{Reason, SCORE_MAX};
 use crate::nodes::Ordinal;
 use crate::pod::spread::{Constraint, HOSTNAME, NodeFilter};
-use crate::profile::Settings;
-use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules, SoftConstraint};
+use crate::profile::InterPodSettings;
+use crate::relations::{CountedPods, FamilyKey, Preferences, Relations, Rules, SoftConstraint, TallyDefinition};
 use crate::tally::Skew;
 use crate::topology::NO_DOMAIN;
 
 /// The constraints of a pod, or the default ones with the selector of its Services and its controller.
-fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) -> Vec<Constraint> {
+fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<Constraint> {
     let own = &pod.ties.spread;
     let defaults = &settings.default_constraints;
     if !own.is_empty() || defaults.is_empty() {
@@ -40,11 +40,11 @@ fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) ->
 }
 
 /// Adds the tallies for hard constraints (DoNotSchedule).
-pub fn rules(relations: &mut Relations, settings: &Settings, pod: &Identity, rules: &mut Rules) {
+pub fn add_rules(relations: &mut Relations, settings: &InterPodSettings, pod: &FamilyKey, rules: &mut Rules) {
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| !constraint.soft) {
         let own = constraint.selector.matches(&*pod.labels);
-        rules.spread.push(relations.tally_of(Definition {
-            pods: Pods::Living(pod.namespace.clone(), constraint.selector),
+        rules.spread.push(relations.tally_of(TallyDefinition {
+            pods: CountedPods::Living(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node: false,
             among: constraint.among,
@@ -54,13 +54,18 @@ pub fn rules(relations: &mut Relations, settings: &Settings, pod: &Identity, rul
 }
 
 /// Adds the tallies for soft constraints (ScheduleAnyway), which affect only the score.
-pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identity, preferences: &mut Preferences) {
+pub fn add_preferences(
+    relations: &mut Relations,
+    settings: &InterPodSettings,
+    pod: &FamilyKey,
+    preferences: &mut Preferences,
+) {
     preferences.all_labels = !(pod.ties.spread.is_empty() && settings.system_defaults);
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| constraint.soft) {
         // kube-scheduler counts the pods of the node itself, not those of its hostname.
         let by_node = constraint.topology == HOSTNAME;
-        let tally = relations.tally_of(Definition {
-            pods: Pods::Living(pod.namespace.clone(), constraint.selector),
+        let tally = relations.tally_of(TallyDefinition {
+            pods: CountedPods::Living(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node,
             among: if by_node { NodeFilter::default() } else { constraint.among },
@@ -71,7 +76,7 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
 }
 
 /// Removes the nodes that do not fit.
-pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
+pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
     for id in &rules.spread {
         let (tally, column) = relations.tally(*id);
         nodes.intersect_with(&column.labelled);
@@ -80,7 +85,7 @@ pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
 }
 
 /// Returns why a spread constraint rejects the node, if any does.
-pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     rules.spread.iter().find_map(|id| {
         let (tally, column) = relations.tally(*id);
         if !column.labelled.contains(at) {
@@ -111,7 +116,7 @@ pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal]
         let weight = ((domains + 2) as f64).ln();
         for (sum, at) in sums.iter_mut().zip(nodes) {
             if column.domain[at.index()] != NO_DOMAIN {
-                *sum += tally.at(column, at.index()) as f64 * weight + (even.max_skew - 1) as f64;
+                *sum += tally.count_in_domain_of(column, at.index()) as f64 * weight + (even.max_skew - 1) as f64;
             }
         }
     }

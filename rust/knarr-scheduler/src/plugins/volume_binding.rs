@@ -3,12 +3,12 @@
 
 use super::Reason;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, VolumeAffinity};
+use crate::pod::{SchedulingConstraints, VolumeAffinity};
 use crate::profile::Plugin;
 use crate::state::{Request, State};
 
 /// Why a node cannot access the volumes of the bound claims.
-pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
+pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Option<Reason> {
     demands.volumes.iter().find_map(|reach| match reach {
         VolumeAffinity::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
         VolumeAffinity::Missing => Some(Reason::VolumeMissing),
@@ -17,7 +17,7 @@ pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Re
 
 /// Why the unbound claims cannot get volumes on a node. Not cached, because every reservation affects it.
 pub fn unbound_failure(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
-    if request.unbound.is_empty() || !state.profile.has(Plugin::VolumeBinding) {
+    if request.unbound.is_empty() || !state.profile.is_enabled(Plugin::VolumeBinding) {
         return None;
     }
     state.volumes.choose(&request.unbound, state.nodes.host(at)).err()

@@ -5,7 +5,7 @@
 use knarr_value::{Str, Value};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, label};
+use crate::pod::{SchedulingConstraints, label};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
@@ -29,7 +29,7 @@ pub fn zones(labels: &Value) -> Vec<(Str, Vec<Str>)> {
     LABELS.iter().filter_map(zone).collect()
 }
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
     let labels = &nodes.labels[at.index()];
     if demands.zones.is_empty() || LABELS.iter().all(|(key, _)| label(labels, key).is_none()) {
         return true;

@@ -2,7 +2,7 @@
 
 use knarr_value::{LabelSelector, Str, Value};
 
-use super::{LIST_MAX, list};
+use super::{LIST_MAX, list_field};
 
 /// The pods that a term is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -15,7 +15,7 @@ pub struct PodSelector {
 
 /// Whether a term is required affinity, required anti-affinity or a preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Role {
+pub enum TermKind {
     Near,
     Apart,
     /// The weight of a preferred term; negative for anti-affinity.
@@ -25,7 +25,7 @@ pub enum Role {
 /// A term in the spec of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AffinityTerm {
-    pub role: Role,
+    pub role: TermKind,
     pub topology: Str,
     pub who: PodSelector,
     /// The number of identical earlier terms in the spec. Keeps duplicates distinct, so that each is counted.
@@ -34,7 +34,7 @@ pub struct AffinityTerm {
 
 impl PodSelector {
     fn of(term: &Value, namespace: &str) -> Self {
-        let given: Vec<Str> = list(term, "namespaces").iter().filter_map(Value::as_str).map(Str::from).collect();
+        let given: Vec<Str> = list_field(term, "namespaces").iter().filter_map(Value::as_str).map(Str::from).collect();
         let selector = |field: &str| {
             let selector = term.get(field).map(LabelSelector::from_value);
             selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing)
@@ -57,21 +57,21 @@ impl PodSelector {
 }
 
 /// All terms in a PodSpec.
-pub fn terms(spec: &Value, namespace: &str) -> Vec<AffinityTerm> {
+pub fn parse_terms(spec: &Value, namespace: &str) -> Vec<AffinityTerm> {
     let mut found = Vec::new();
-    for (field, role, sign) in [("podAffinity", Role::Near, 1), ("podAntiAffinity", Role::Apart, -1)] {
+    for (field, role, sign) in [("podAffinity", TermKind::Near, 1), ("podAntiAffinity", TermKind::Apart, -1)] {
         let Some(affinity) = spec.path(&["affinity", field]) else { continue };
-        let carried = |role: Role, term: &Value| AffinityTerm {
+        let carried = |role: TermKind, term: &Value| AffinityTerm {
             role,
             topology: Str::from(term.str_at(&["topologyKey"])),
             who: PodSelector::of(term, namespace),
             nth: 0,
         };
-        let required = list(affinity, "requiredDuringSchedulingIgnoredDuringExecution");
+        let required = list_field(affinity, "requiredDuringSchedulingIgnoredDuringExecution");
         found.extend(required.iter().map(|term| carried(role, term)));
-        for each in list(affinity, "preferredDuringSchedulingIgnoredDuringExecution") {
+        for each in list_field(affinity, "preferredDuringSchedulingIgnoredDuringExecution") {
             let weight = each.get("weight").and_then(Value::as_i64).unwrap_or(0);
-            found.extend(each.get("podAffinityTerm").map(|term| carried(Role::Prefers(sign * weight), term)));
+            found.extend(each.get("podAffinityTerm").map(|term| carried(TermKind::Prefers(sign * weight), term)));
         }
     }
     found.truncate(LIST_MAX + 1);

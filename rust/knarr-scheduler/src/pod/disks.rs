@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use knarr_value::{Str, Value};
 
-use super::{LIST_MAX, list};
+use super::{LIST_MAX, list_field};
 
 /// A disk that a pod mounts without a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub fn disks(spec: &Value) -> Vec<Disk> {
         };
         let rbd = || {
             let (disk, source) = (one("rbd", "image")?, volume.get("rbd")?);
-            let monitors = list(source, "monitors").iter().filter_map(Value::as_str).map(Str::from).collect();
+            let monitors = list_field(source, "monitors").iter().filter_map(Value::as_str).map(Str::from).collect();
             let pool = Some(source.str_at(&["pool"])).filter(|pool| !pool.is_empty()).unwrap_or("rbd");
             Some(Disk { name: Str::from(format!("{pool}/{}", disk.name)), monitors, ..disk })
         };
@@ -38,11 +38,11 @@ pub fn disks(spec: &Value) -> Vec<Disk> {
             .or_else(|| one("iscsi", "iqn"))
             .or_else(rbd)
     };
-    list(spec, "volumes").iter().filter_map(disk).take(LIST_MAX + 1).collect()
+    list_field(spec, "volumes").iter().filter_map(disk).take(LIST_MAX + 1).collect()
 }
 
 impl Disk {
-    pub fn clashes(&self, other: &Disk) -> bool {
+    pub fn conflicts_with(&self, other: &Disk) -> bool {
         self.kind == other.kind
             && self.name == other.name
             && !(self.read_only && other.read_only)

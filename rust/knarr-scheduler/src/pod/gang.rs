@@ -2,7 +2,7 @@
 
 use knarr_value::{Str, Value};
 
-use super::controller;
+use super::controller_reference;
 
 /// The label that names a pod's group, in its namespace.
 pub const GROUP: &str = "scheduling.x-k8s.io/pod-group";
@@ -31,7 +31,7 @@ impl Gang {
         let min = annotation(MIN_AVAILABLE).parse().ok().filter(|min| *min > 0);
         let timeout = annotation(TIMEOUT).parse().ok().filter(|seconds| *seconds > 0);
         let timeout_seconds = timeout.unwrap_or(TIMEOUT_DEFAULT_SECONDS);
-        let controller = Str::from(controller(object).map_or("", |owner| owner.str_at(&["uid"])));
+        let controller = Str::from(controller_reference(object).map_or("", |owner| owner.str_at(&["uid"])));
         (!group.is_empty()).then(|| Gang { group: Str::from(group), min, timeout_seconds, controller })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use knarr_pod::Placement;
 use knarr_value::{LabelSelector, Str, Value};
 
-use super::{LIST_MAX, label, list};
+use super::{LIST_MAX, label, list_field};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -47,20 +47,20 @@ pub fn system_defaults() -> Vec<Constraint> {
 }
 
 /// Parses the spread constraints of a PodSpec. `labels` are the pod's labels.
-pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
-    let all = list(spec, "topologySpreadConstraints");
+pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
+    let all = list_field(spec, "topologySpreadConstraints");
     if all.is_empty() {
         return Vec::new();
     }
     let all = &all[..all.len().min(LIST_MAX + 1)];
-    let selected = selected(spec);
-    let tolerated = Arc::new(tolerated(spec));
+    let selected = node_selection(spec);
+    let tolerated = Arc::new(tolerations_of(spec));
     let is_soft = |constraint: &Value| constraint.str_at(&["whenUnsatisfiable"]) == "ScheduleAnyway";
     let one = |constraint: &Value| {
         let soft = is_soft(constraint);
         let number = |field: &str| constraint.get(field).and_then(Value::as_i64).unwrap_or(1);
         let mut selector = constraint.get("labelSelector").map(LabelSelector::from_value);
-        for key in list(constraint, "matchLabelKeys").iter().filter_map(Value::as_str) {
+        for key in list_field(constraint, "matchLabelKeys").iter().filter_map(Value::as_str) {
             let same = label(labels, key).map(|value| LabelSelector::from_equals([(key, value)]));
             if let (Some(Ok(selector)), Some(same)) = (&mut selector, same) {
                 *selector = std::mem::take(selector).and(&same);
@@ -93,12 +93,12 @@ pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
 }
 
 /// Node selector and required node affinity; None if the pod has neither.
-pub fn selected(spec: &Value) -> Option<Arc<Placement>> {
+pub fn node_selection(spec: &Value) -> Option<Arc<Placement>> {
     let Placement { selector, required, .. } = Placement::from_spec(spec);
     let selects = !selector.is_empty() || required.is_some();
     selects.then(|| Arc::new(Placement { selector, required, ..Placement::default() }))
 }
 
-fn tolerated(spec: &Value) -> Placement {
+fn tolerations_of(spec: &Value) -> Placement {
     Placement { tolerations: Placement::from_spec(spec).tolerations, ..Placement::default() }
 }

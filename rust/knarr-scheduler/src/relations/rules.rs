@@ -18,14 +18,14 @@ impl Relations {
         let rules = match known {
             Some((_, rules)) => rules.clone(),
             None => {
-                self.sweep();
+                self.drop_tallies_if_many();
                 let pod = self.families[id].pod.clone();
                 let mut rules = Rules::default();
-                if profile.has(Plugin::InterPodAffinity) {
-                    inter_pod_affinity::rules(self, &pod, &mut rules);
+                if profile.is_enabled(Plugin::InterPodAffinity) {
+                    inter_pod_affinity::add_rules(self, &pod, &mut rules);
                 }
-                if profile.has(Plugin::PodTopologySpread) {
-                    pod_topology_spread::rules(self, &profile.settings, &pod, &mut rules);
+                if profile.is_enabled(Plugin::PodTopologySpread) {
+                    pod_topology_spread::add_rules(self, &profile.settings, &pod, &mut rules);
                 }
                 self.made += 1;
                 rules.serial = if rules.is_empty() { 0 } else { self.made };
@@ -34,7 +34,7 @@ impl Relations {
                 rules
             }
         };
-        rules.tallies().for_each(|tally| self.refresh(nodes, tally));
+        rules.tallies().for_each(|tally| self.refresh_tally(nodes, tally));
         rules
     }
 
@@ -48,34 +48,35 @@ impl Relations {
             None => {
                 let pod = self.families[id].pod.clone();
                 let mut preferences = Preferences::default();
-                inter_pod_affinity::preferences(self, &profile.settings, &pod, &mut preferences);
-                pod_topology_spread::preferences(self, &profile.settings, &pod, &mut preferences);
+                inter_pod_affinity::add_preferences(self, &profile.settings, &pod, &mut preferences);
+                pod_topology_spread::add_preferences(self, &profile.settings, &pod, &mut preferences);
                 let preferences = Arc::new(preferences);
                 self.families[id].preferences = Some(((self.rules_version(id), profile.clone()), preferences.clone()));
                 preferences
             }
         };
         let even = preferences.even.iter().map(|even| even.tally);
-        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally)).for_each(|tally| self.refresh(nodes, tally));
+        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally))
+            .for_each(|tally| self.refresh_tally(nodes, tally));
         preferences
     }
 
     /// Whether the rules allow a node.
-    pub fn allow(&self, rules: &Rules, at: usize) -> bool {
-        inter_pod_affinity::failure(self, rules, at).is_none()
-            && pod_topology_spread::failure(self, rules, at).is_none()
+    pub fn allows_node(&self, rules: &Rules, at: usize) -> bool {
+        inter_pod_affinity::rejection_reason(self, rules, at).is_none()
+            && pod_topology_spread::rejection_reason(self, rules, at).is_none()
     }
 
     /// Whether the rules allow a node, or would without some of its pods.
-    pub fn may_allow(&self, rules: &Rules, at: usize) -> bool {
-        let lacks =
-            pod_topology_spread::failure(self, rules, at).or_else(|| inter_pod_affinity::failure(self, rules, at));
+    pub fn may_allow_after_preemption(&self, rules: &Rules, at: usize) -> bool {
+        let lacks = pod_topology_spread::rejection_reason(self, rules, at)
+            .or_else(|| inter_pod_affinity::rejection_reason(self, rules, at));
         lacks.is_none_or(|reason| reason.is_resolvable())
     }
 
     /// Removes the nodes that the rules exclude.
-    pub fn restrict(&self, rules: &Rules, nodes: &mut FixedBitSet) {
-        pod_topology_spread::restrict(self, rules, nodes);
-        inter_pod_affinity::restrict(self, rules, nodes);
+    pub fn filter_nodes(&self, rules: &Rules, nodes: &mut FixedBitSet) {
+        pod_topology_spread::filter_nodes(self, rules, nodes);
+        inter_pod_affinity::filter_nodes(self, rules, nodes);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use knarr_base::Instant;
 
 use super::gang::GangBinding;
-use super::{Assignment, Choice, Failure, Outcome, Scheduler, key_of};
+use super::{Assignment, Failure, Outcome, PendingAssignment, Scheduler, key_of};
 use crate::attachments::ClaimName;
 use crate::gang::GangKey;
 use crate::nodes::Ordinal;
@@ -16,7 +16,7 @@ use crate::volumes::{Reservation, Volumes};
 
 #[derive(Clone)]
 pub(super) struct Binding {
-    choice: Choice,
+    choice: PendingAssignment,
     /// When the pod stops waiting for its volumes.
     deadline: Instant,
     /// The gang with which the pod must be bound, if any.
@@ -67,7 +67,7 @@ impl Scheduler {
         if !reservations.is_empty() {
             self.binding_due = Some(self.binding_due.map_or(deadline, |due| due.min(deadline)));
         }
-        let choice = Choice { assignment, reservations };
+        let choice = PendingAssignment { assignment, reservations };
         self.binding.insert(key, Binding { choice: choice.clone(), deadline, together });
         Outcome::Chosen(choice)
     }
@@ -119,9 +119,9 @@ impl Scheduler {
             gang.ready &= *verdict == Ok(true);
         }
         let (mut outcomes, mut bound, mut refused, mut due) = (Vec::new(), Vec::new(), Vec::new(), None);
-        for (key, Binding { choice: Choice { assignment, .. }, deadline, together }, verdict) in checked {
+        for (key, Binding { choice: PendingAssignment { assignment, .. }, deadline, together }, verdict) in checked {
             let with = together.as_ref().and_then(|each| Some((each, gathered.get(&each.name)?)));
-            let enough = with.is_none_or(|(each, gang)| gang.members + self.gangs.bound(&each.name) >= each.min);
+            let enough = with.is_none_or(|(each, gang)| gang.members + self.gangs.bound_count(&each.name) >= each.min);
             match verdict {
                 Err(why) => {
                     let why = format!("binding volumes: {why}");
@@ -151,10 +151,10 @@ impl Scheduler {
 
     /// Whether the pod's own volumes are ready. Errors: why it cannot be bound to its node.
     fn check_binding(&self, binding: &Binding, now: Instant) -> Result<bool, String> {
-        let Choice { assignment: Assignment { node, .. }, reservations } = &binding.choice;
+        let PendingAssignment { assignment: Assignment { node, .. }, reservations } = &binding.choice;
         let at = self.state.nodes.ordinal(node);
         let at = at.ok_or_else(|| format!("failed to get node {node:?}: node {node:?} not found"))?;
-        let ready = self.state.volumes.check(reservations, self.state.nodes.host(at))?;
+        let ready = self.state.volumes.check_bindings(reservations, self.state.nodes.host(at))?;
         if !ready && binding.deadline <= now {
             return Err("context deadline exceeded".into());
         }

@@ -37,7 +37,7 @@ impl Scheduler {
     }
 
     /// Takes the explanation that `explain_next` requested.
-    pub fn account(&mut self) -> Option<Explanation> {
+    pub fn take_explanation(&mut self) -> Option<Explanation> {
         self.account.take()
     }
 
@@ -49,7 +49,7 @@ impl Scheduler {
         }
         let columns = self.scores_by_plugin(request, &feasible);
         let nodes = &self.state.nodes;
-        let mut positions = vec![None; nodes.width()];
+        let mut positions = vec![None; nodes.column_len()];
         feasible.iter().enumerate().for_each(|(position, at)| positions[at.index()] = Some(position));
         let seen = nodes.live.ones().map(|index| {
             let at = Ordinal(index as u32);
@@ -58,7 +58,7 @@ impl Scheduler {
             });
             let reasons = match positions[index] {
                 Some(_) => Vec::new(),
-                None => plugins::reasons(&self.state, at, request).iter().map(ToString::to_string).collect(),
+                None => plugins::rejection_reasons(&self.state, at, request).iter().map(ToString::to_string).collect(),
             };
             NodeResult { node: nodes.name[index].clone(), reasons, scores }
         });

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use knarr_base::Instant;
 
-use super::{Assignment, Binding, Entry, Outcome, Release, Scheduler, Unschedulable, key_of};
+use super::{Assignment, Binding, Entry, GangRelease, Outcome, Scheduler, Unschedulable, key_of};
 use crate::gang::GangKey;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
@@ -53,7 +53,7 @@ impl Scheduler {
             return self.park_members(std::slice::from_ref(next), next, &why, now);
         };
         let (with, waiting) = self.members_of(&name);
-        let had = with.len() + self.gangs.succeeded(&name);
+        let had = with.len() + self.gangs.succeeded_count(&name);
         let there = had + waiting.len();
         if there < min {
             waiting.iter().for_each(|key| self.clear_nomination(key));
@@ -83,7 +83,7 @@ impl Scheduler {
             why = format!("pod group {group}: nodes for {} of {min} pods: {why}", had + placed.len());
             for PlacedMember { key, pod, at, reservations } in placed {
                 self.state.volumes.cancel(&reservations);
-                self.state.load(at, &pod, -1);
+                self.state.add_pod_load(at, &pod, -1);
                 self.state.nodes.remove_pod(at, &key);
                 if let Some(entry) = self.pods.get_mut(&key) {
                     entry.placed_on = None;
@@ -97,7 +97,7 @@ impl Scheduler {
             }
         }
         let mut outcomes: Vec<Outcome> = Vec::new();
-        let incomplete = self.gangs.bound(&name) < min;
+        let incomplete = self.gangs.bound_count(&name) < min;
         if incomplete && !placed.is_empty() {
             self.gangs.start_timeout(&name, gang, now, true);
         }
@@ -106,7 +106,7 @@ impl Scheduler {
             let together = waits.then(|| GangBinding { name: name.clone(), min });
             outcomes.push(self.assign(key, &pod, at, reservations, together, now));
         }
-        self.wake();
+        self.requeue_woken_pods();
         outcomes.extend(self.park_members(&lacking, next, &why, now));
         outcomes
     }
@@ -128,7 +128,7 @@ impl Scheduler {
             let pods = with.iter().filter_map(|key| self.pods.get(key)).map(|entry| entry.pod.clone());
             let (bound, chosen): (Vec<Arc<Pod>>, Vec<Arc<Pod>>) = pods.partition(|pod| !pod.node.is_empty());
             let Some(gang) = bound.iter().chain(&chosen).find_map(|pod| pod.gang.clone()) else { continue };
-            let (placed, succeeded) = (self.gangs.bound(&name), self.gangs.succeeded(&name));
+            let (placed, succeeded) = (self.gangs.bound_count(&name), self.gangs.succeeded_count(&name));
             let there = succeeded + with.len() + waiting.len();
             let Some(min) = gang.min.filter(|min| placed < *min && *min <= there) else {
                 continue; // members are missing: others would not help it
@@ -148,7 +148,7 @@ impl Scheduler {
                     uid: pod.uid.clone(),
                     node: pod.node.clone(),
                 });
-                outcomes.push(Outcome::Released(Release { pods: pods.collect(), message }));
+                outcomes.push(Outcome::Released(GangRelease { pods: pods.collect(), message }));
             }
             self.gangs.extend_deadlines(now);
         }
@@ -170,9 +170,9 @@ impl Scheduler {
         for key in keys {
             let Some(pod) = self.pods.get(key).map(|entry| entry.pod.clone()) else { continue };
             if key != next {
-                self.queue.hold(key, now);
+                self.queue.park_gang_member(key, now);
             }
-            self.queue.park(key, now);
+            self.queue.record_failure(key, now);
             outcomes.push(unschedulable(&pod, why.to_owned()));
         }
         outcomes
@@ -181,17 +181,17 @@ impl Scheduler {
     /// Chooses a node and reserves volumes for one member, without preemption.
     fn place_member(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Reservation>), String> {
         let profile = self.profile_of(pod).ok_or_else(|| format!("no profile is named {:?}", pod.scheduler))?;
-        let own = self.release(key);
+        let own = self.take_nomination(key);
         self.state.profile = self.profiles[profile].0.clone();
-        let request = self.request_of(pod)?;
+        let request = self.build_request(pod)?;
         let lower = self.nominations_below(pod.priority);
-        self.load_reserved(&lower, -1);
+        self.add_nominated_load(&lower, -1);
         let plain = own.is_none() && lower.is_empty() && !request.has_own_constraints();
         let found = self.place(&request, pod.priority, own.and_then(|own| own.at), plain);
         if self.watched.as_ref() == Some(key) {
             self.record_explanation(&request, &found);
         }
-        self.load_reserved(&lower, 1);
+        self.add_nominated_load(&lower, 1);
         if found.is_err() {
             self.state.relations.await_change(&request.rules, key);
         }

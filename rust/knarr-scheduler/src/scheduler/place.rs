@@ -13,7 +13,7 @@ use crate::plugins::{
     self, allocated, balanced_allocation, image_locality, inter_pod_affinity, node_affinity, node_resources_fit,
     pod_topology_spread, taint_toleration,
 };
-use crate::pod::{Demands, Pod};
+use crate::pod::{Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
 use crate::state::{Request, State};
 
@@ -56,12 +56,12 @@ impl Scheduler {
             self.filter_by_relations(request, &self.nominations_at_least(priority));
         }
         let Scheduler { state, profiles, scratch: Scratch { open, feasible, scores, .. }, start, .. } = self;
-        let takes = |at: &Ordinal| open.contains(at.index()) && plugins::load_filter(state, *at, request);
+        let takes = |at: &Ordinal| open.contains(at.index()) && plugins::passes_load_filters(state, *at, request);
         if let Some(at) = first.filter(takes) {
             feasible.clear();
             return Ok(at);
         }
-        let wanted = feasible_wanted(state.nodes.len(), state.profile.nodes_percent.unwrap_or(0));
+        let wanted = feasible_nodes_to_find(state.nodes.len(), state.profile.nodes_percent.unwrap_or(0));
         let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
         let plain_load =
             !request.has_own_constraints() && request.demands.ports.is_empty() && request.demands.disks.is_empty();
@@ -73,7 +73,7 @@ impl Scheduler {
         for index in ones_from(open, *start) {
             let at = Ordinal(index as u32);
             let score = load_score(class, &state.profile, &state.nodes, at);
-            if score != FULL && (plain_load || plugins::load_filter(state, at, request)) {
+            if score != FULL && (plain_load || plugins::passes_load_filters(state, at, request)) {
                 feasible[found] = at;
                 scores[found] = i64::from(score);
                 found += 1;
@@ -86,14 +86,14 @@ impl Scheduler {
         feasible.truncate(found);
         scores.truncate(found);
         if feasible.is_empty() {
-            let message = explain(state, request);
+            let message = unschedulable_message(state, request);
             if plain {
                 class.filter_failures.put(moment, i64::MAX, &message);
             }
             return Err(message);
         }
         if feasible.len() == wanted {
-            *start = (last + 1) % state.nodes.width().max(1);
+            *start = (last + 1) % state.nodes.column_len().max(1);
         }
         if let [only] = feasible[..] {
             return Ok(only);
@@ -104,7 +104,7 @@ impl Scheduler {
 
     pub(super) fn state_version(&self, request: &Request) -> StateVersion {
         let rules = request.rules.serial;
-        let changes = self.state.relations.changes(&request.rules);
+        let changes = self.state.relations.change_count(&request.rules);
         StateVersion { openings: self.openings, rules, changes }
     }
 
@@ -113,14 +113,14 @@ impl Scheduler {
     fn filter_by_relations(&mut self, request: &Request, promised: &[(Ordinal, Arc<Pod>)]) {
         let State { nodes, relations, .. } = &mut self.state;
         let open = &mut self.scratch.open;
-        relations.restrict(&request.rules, open);
+        relations.filter_nodes(&request.rules, open);
         relations.is_simulating = true;
         for (at, _) in promised {
             if open.contains(at.index()) {
                 let there = || promised.iter().filter(|(node, _)| node == at);
-                there().for_each(|(_, pod)| relations.count(nodes, pod.family, *at, false, 1));
-                open.set(at.index(), relations.allow(&request.rules, at.index()));
-                there().for_each(|(_, pod)| relations.count(nodes, pod.family, *at, false, -1));
+                there().for_each(|(_, pod)| relations.count_pod(nodes, pod.family, *at, false, 1));
+                open.set(at.index(), relations.allows_node(&request.rules, at.index()));
+                there().for_each(|(_, pod)| relations.count_pod(nodes, pod.family, *at, false, -1));
             }
         }
         relations.is_simulating = false;
@@ -147,15 +147,16 @@ impl Scheduler {
         let mut add = |weight: i64, column: &[i64]| {
             scores.iter_mut().zip(column).for_each(|(score, each)| *score += weight * each);
         };
-        let mut normalized = |plugin: Plugin, reverse: bool, score: fn(&Nodes, Ordinal, &Demands) -> i64| {
-            let weight = profile.weight(plugin);
-            if weight > 0 {
-                column.clear();
-                column.extend(feasible.iter().map(|at| score(nodes, *at, demands)));
-                plugins::normalize(column, reverse);
-                add(weight, column);
-            }
-        };
+        let mut normalized =
+            |plugin: Plugin, reverse: bool, score: fn(&Nodes, Ordinal, &SchedulingConstraints) -> i64| {
+                let weight = profile.weight(plugin);
+                if weight > 0 {
+                    column.clear();
+                    column.extend(feasible.iter().map(|at| score(nodes, *at, demands)));
+                    plugins::normalize(column, reverse);
+                    add(weight, column);
+                }
+            };
         // If no node has a PreferNoSchedule taint, all nodes get the full score.
         let avoided = !nodes.avoided.is_clear();
         if avoided {
@@ -208,10 +209,10 @@ impl Scheduler {
         if !pod.node.is_empty() {
             Arc::make_mut(&mut pod.demands).placement.node_name = pod.node.clone();
         }
-        pod.family = self.state.relations.join(&pod);
+        pod.family = self.state.relations.join_family(&pod);
         let profile = self.profile_of(&pod).unwrap_or(0);
         self.state.profile = self.profiles[profile].0.clone();
-        let found = self.request_of(&pod).map(|request| {
+        let found = self.build_request(&pod).map(|request| {
             let State { profile, nodes, .. } = &self.state;
             let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
             self.scratch.open.clone_from(&class.admitted);
@@ -220,12 +221,12 @@ impl Scheduler {
             let Scratch { open, feasible, .. } = &mut self.scratch;
             feasible.clear();
             let open = open.ones().map(|index| Ordinal(index as u32));
-            feasible.extend(open.filter(|at| plugins::load_filter(state, *at, &request)));
+            feasible.extend(open.filter(|at| plugins::passes_load_filters(state, *at, &request)));
             self.score(&request);
             let names = self.scratch.feasible.iter().map(|at| self.state.nodes.name[at.index()].clone());
             names.zip(self.scratch.scores.iter().copied()).collect()
         });
-        self.state.relations.leave(pod.family);
+        self.state.relations.leave_family(pod.family);
         found.unwrap_or_default()
     }
 }
@@ -242,14 +243,14 @@ fn load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) 
 
 #[cold]
 fn refresh_load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
-    let fits = !profile.has(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, &class.demands);
+    let fits = !profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, &class.demands);
     let score = if fits { compute_load_score(profile, nodes, at, &class.demands) } else { FULL };
     class.scores[at.index()] = (nodes.stamp[at.index()], score);
     score
 }
 
 /// The weighted scores of the plugins that depend on the load of the node.
-fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> i32 {
+fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i32 {
     let fit = profile.weight(Plugin::NodeResourcesFit);
     let balanced = profile.weight(Plugin::NodeResourcesBalancedAllocation);
     let mut score = fit * allocated::score(&profile.fit, nodes, at, demands);
@@ -297,13 +298,13 @@ impl Iterator for WrappingOnes<'_> {
 }
 
 /// kube-scheduler's message: the number of nodes, and how many were excluded for each reason.
-fn explain(state: &State, request: &Request) -> String {
+fn unschedulable_message(state: &State, request: &Request) -> String {
     if state.nodes.is_empty() {
         return "no nodes available to schedule pods".into();
     }
     let mut counts: BTreeMap<plugins::Reason, usize> = BTreeMap::new();
     for index in state.nodes.live.ones() {
-        for reason in plugins::reasons(state, Ordinal(index as u32), request) {
+        for reason in plugins::rejection_reasons(state, Ordinal(index as u32), request) {
             *counts.entry(reason).or_default() += 1;
         }
     }
@@ -319,7 +320,7 @@ pub(super) fn format_reasons(nodes: usize, reasons: impl IntoIterator<Item = (St
 
 /// The number of feasible nodes at which the search stops. `percent` is the configured value, or 0 if unset. Source:
 /// `numFeasibleNodesToFind`.
-fn feasible_wanted(nodes: usize, percent: usize) -> usize {
+fn feasible_nodes_to_find(nodes: usize, percent: usize) -> usize {
     if nodes < FEASIBLE_MIN {
         return nodes.max(1);
     }

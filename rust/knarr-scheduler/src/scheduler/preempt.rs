@@ -16,7 +16,7 @@ use super::{Assignment, Entry, Scheduler};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::default_preemption::{self as preemption, PreemptionCost};
-use crate::plugins::{self, Reason, load_filter, node_ports, node_resources_fit, volume_binding};
+use crate::plugins::{self, Reason, node_ports, node_resources_fit, passes_load_filters, volume_binding};
 use crate::pod::Pod;
 use crate::profile::Plugin;
 use crate::queue::Key;
@@ -45,8 +45,8 @@ impl Scheduler {
     /// Syncs the reservation with `status.nominatedNodeName`. Keeps a nomination that is not written yet.
     pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, said_before: bool) {
         if waits && !pod.nominated.is_empty() {
-            self.release(key);
-            self.reserve(key, pod.nominated.clone(), pod.clone());
+            self.take_nomination(key);
+            self.add_nomination(key, pod.nominated.clone(), pod.clone());
         } else if !waits || said_before {
             self.clear_nomination(key);
         }
@@ -54,13 +54,13 @@ impl Scheduler {
 
     /// Stop reserving resources for a pod, which others may use now.
     pub(super) fn clear_nomination(&mut self, key: &Key) {
-        if self.release(key).is_some() {
+        if self.take_nomination(key).is_some() {
             self.release_parked();
         }
     }
 
     /// Reserve resources for a pod: they count as used.
-    pub(super) fn reserve(&mut self, key: &Key, node: Str, pod: Arc<Pod>) {
+    pub(super) fn add_nomination(&mut self, key: &Key, node: Str, pod: Arc<Pod>) {
         let at = self.state.nodes.ordinal(&node);
         if let Some(at) = at {
             self.state.nodes.add_load(at, &pod.demands, 1);
@@ -69,7 +69,7 @@ impl Scheduler {
         self.nominated.insert(key.clone(), Nomination { node, at, pod });
     }
 
-    pub(super) fn release(&mut self, key: &Key) -> Option<Nomination> {
+    pub(super) fn take_nomination(&mut self, key: &Key) -> Option<Nomination> {
         let nomination = self.nominated.remove(key)?;
         self.ranks.remove(&(nomination.pod.priority, key.clone()));
         if let Some(at) = nomination.at {
@@ -79,12 +79,12 @@ impl Scheduler {
     }
 
     /// Reapplies the nominations on a node that has just appeared.
-    pub(super) fn reserve_again(&mut self, node: &str) {
+    pub(super) fn reapply_nominations(&mut self, node: &str) {
         let there: Vec<Key> =
             self.nominated.iter().filter(|(_, each)| each.node == node).map(|(key, _)| key.clone()).collect();
         for key in there {
-            if let Some(Nomination { node, pod, .. }) = self.release(&key) {
-                self.reserve(&key, node, pod);
+            if let Some(Nomination { node, pod, .. }) = self.take_nomination(&key) {
+                self.add_nomination(&key, node, pod);
             }
         }
     }
@@ -102,7 +102,7 @@ impl Scheduler {
         others.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()
     }
 
-    pub(super) fn load_reserved(&mut self, reserved: &[(Ordinal, Arc<Pod>)], sign: i64) {
+    pub(super) fn add_nominated_load(&mut self, reserved: &[(Ordinal, Arc<Pod>)], sign: i64) {
         reserved.iter().for_each(|(at, pod)| self.state.nodes.add_load(*at, &pod.demands, sign));
     }
 
@@ -118,7 +118,7 @@ impl Scheduler {
         plain: bool,
     ) -> PreemptionResult {
         let stays = |message| PreemptionResult { message, nominated: None, victims: Vec::new() };
-        if self.state.nodes.is_empty() || !self.state.profile.has(Plugin::DefaultPreemption) {
+        if self.state.nodes.is_empty() || !self.state.profile.is_enabled(Plugin::DefaultPreemption) {
             return stays(why);
         }
         let devices = if pod.demands.devices { "" } else { "no new claims to deallocate, " };
@@ -166,57 +166,57 @@ impl Scheduler {
             }
             // Cache the cost only if it depends on nothing but the class and the node.
             let lasts = request.rules.is_empty() && !request.has_own_constraints();
-            class.losses.prepare((priority, budgets.version), &state.nodes);
+            class.losses.clear_if_stale((priority, budgets.version), &state.nodes);
             let wanted = preemption::candidates_wanted(&state.profile, state.nodes.len());
             for at in ones_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
                 if let Some(loss) = class.losses.get(&state.nodes, at).filter(|_| lasts) {
                     asked += 1;
                     found.push((at, loss));
-                    if is_enough(&found, wanted) {
+                    if has_enough_candidates(&found, wanted) {
                         break;
                     }
                     continue;
                 }
                 // The first filter that refuses the node decides, and ports are checked before resources.
-                let port_taken =
-                    state.profile.has(Plugin::NodePorts) && !node_ports::passes(&state.nodes, at, &request.demands);
+                let port_taken = state.profile.is_enabled(Plugin::NodePorts)
+                    && !node_ports::passes(&state.nodes, at, &request.demands);
                 let helps = port_taken
                     || node_resources_fit::fits_empty_node(&state.nodes, at, &request.demands)
                         && (request.rules.is_empty()
-                            || !load_filter(state, at, request)
-                            || state.relations.may_allow(&request.rules, at.index()));
+                            || !passes_load_filters(state, at, request)
+                            || state.relations.may_allow_after_preemption(&request.rules, at.index()));
                 // Skip nodes that lack a volume: evicting pods does not free volumes.
                 let no_volume = volume_binding::unbound_failure(state, at, request).is_some()
-                    && !plugins::reasons(state, at, request).iter().all(Reason::is_resolvable);
+                    && !plugins::rejection_reasons(state, at, request).iter().all(Reason::is_resolvable);
                 if !helps || no_volume {
                     continue;
                 }
                 asked += 1;
-                let lower = residents_below(&state.nodes, pods, at, priority);
+                let lower = lower_priority_pods(&state.nodes, pods, at, priority);
                 if lower.is_empty() {
                     *reasons.entry(NO_VICTIMS.into()).or_default() += 1;
                     continue;
                 }
-                match preemption::victims(state, at, request, lower, budgets) {
+                match preemption::select_victims(state, at, request, lower, budgets) {
                     Ok(victims) => {
-                        found.push((at, victims.loss()));
+                        found.push((at, victims.cost()));
                         if lasts {
-                            class.losses.put(&state.nodes, at, victims.loss());
+                            class.losses.put(&state.nodes, at, victims.cost());
                         }
                     }
                     Err(lacks) => {
                         lacks.iter().for_each(|reason| *reasons.entry(reason.to_string()).or_default() += 1);
                     }
                 }
-                if is_enough(&found, wanted) {
+                if has_enough_candidates(&found, wanted) {
                     break;
                 }
             }
         }
         let best = found.into_iter().min_by_key(|(_, loss)| *loss).map(|(at, _)| at);
         if let Some((at, request)) = best.zip(request) {
-            let lower = residents_below(&state.nodes, pods, at, priority);
-            if let Ok(victims) = preemption::victims(state, at, request, lower, budgets) {
+            let lower = lower_priority_pods(&state.nodes, pods, at, priority);
+            if let Ok(victims) = preemption::select_victims(state, at, request, lower, budgets) {
                 let node = &state.nodes.name[at.index()];
                 let victim = |pod: &&Pod| Assignment {
                     namespace: pod.namespace.clone(),
@@ -241,12 +241,12 @@ impl Scheduler {
 }
 
 /// Whether there are at least `wanted` candidates, including one that violates no budget.
-fn is_enough(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> bool {
+fn has_enough_candidates(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> bool {
     found.len() >= wanted && found.iter().any(|(_, loss)| loss.0 == 0)
 }
 
 /// The pods on a node with a lower priority.
-fn residents_below<'p>(nodes: &Nodes, pods: &'p HashMap<Key, Entry>, at: Ordinal, priority: i64) -> Vec<&'p Pod> {
+fn lower_priority_pods<'p>(nodes: &Nodes, pods: &'p HashMap<Key, Entry>, at: Ordinal, priority: i64) -> Vec<&'p Pod> {
     let lower = nodes.residents[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
     lower.filter_map(|(_, key)| Some(&*pods.get(key)?.pod)).collect()
 }

@@ -73,7 +73,13 @@ impl Index {
 
     /// The name of the smallest entry of at least this size that `fits`. The index only narrows the search, so `fits` must
     /// check the affinity.
-    pub fn smallest(&self, class: &Str, host: Host<'_>, size: Quantity, fits: impl Fn(&Str) -> bool) -> Option<&Str> {
+    pub fn find_smallest_fit(
+        &self,
+        class: &Str,
+        host: Host<'_>,
+        size: Quantity,
+        fits: impl Fn(&Str) -> bool,
+    ) -> Option<&Str> {
         let buckets = self.0.get(class)?;
         let near = buckets.by_label.iter().filter_map(|(key, values)| values.get(label(host.labels, key)?));
         let firsts = near

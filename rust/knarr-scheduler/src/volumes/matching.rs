@@ -19,7 +19,7 @@ impl Volumes {
             let volume = match self.selected_node(claim) {
                 Some(node) if node != host.name => return Err(Reason::NoVolume),
                 Some(_) => None,
-                None => self.existing(key, claim, host, &chosen)?,
+                None => self.find_existing_volume(key, claim, host, &chosen)?,
             };
             if volume.is_none() {
                 self.check_provisioning(claim, host)?;
@@ -33,11 +33,11 @@ impl Volumes {
     /// releases set the annotation for those too, and nothing would ever clear it.
     pub(super) fn selected_node<'c>(&self, claim: &'c Claim) -> Option<&'c Str> {
         let node = claim.assumed.as_ref().or(claim.selected_node.as_ref())?;
-        self.classes.get(&claim.class).is_some_and(Class::provisions).then_some(node)
+        self.classes.get(&claim.class).is_some_and(Class::has_provisioner).then_some(node)
     }
 
     /// Finds an existing volume for a claim. `taken` are those that the pod's other claims have chosen.
-    fn existing(
+    fn find_existing_volume(
         &self,
         key: &ClaimName,
         claim: &Claim,
@@ -45,7 +45,8 @@ impl Volumes {
         taken: &[Option<&Str>],
     ) -> Result<Option<&Str>, Reason> {
         let is_its = |volume: &&Volume| {
-            volume.satisfies(claim) && volume.holder().is_some_and(|to| to.uid.is_empty() || to.uid == claim.id.uid)
+            volume.satisfies(claim)
+                && volume.effective_claim_ref().is_some_and(|to| to.uid.is_empty() || to.uid == claim.id.uid)
         };
         let held = self.held.get(key).into_iter().flatten();
         let mut own = held.filter_map(|name| self.volumes.get(name)).filter(is_its).peekable();
@@ -60,16 +61,16 @@ impl Volumes {
                 && host.matches(volume.terms.as_deref())
         };
         let is_left = |name: &Str| !taken.contains(&Some(name)) && self.volumes.get(name).is_some_and(fits);
-        Ok(self.free.smallest(&claim.class, host, claim.size(), is_left))
+        Ok(self.free.find_smallest_fit(&claim.class, host, claim.size(), is_left))
     }
 
     /// Whether the claim's class can create its volume for this node. Each claim is compared with the capacity by itself,
     /// because only the driver knows how volumes add up.
     fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<(), Reason> {
-        let can = |class: &&Class| class.provisions() && host.matches(class.topologies.as_deref());
+        let can = |class: &&Class| class.has_provisioner() && host.matches(class.topologies.as_deref());
         let class = self.classes.get(&claim.class).filter(can).ok_or(Reason::NoVolume)?;
         let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else { return Ok(()) };
         let is_here = |name: &Str| self.capacities.get(name).is_some_and(|each| host.matches(each.terms.as_deref()));
-        self.room.smallest(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
+        self.room.find_smallest_fit(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
     }
 }

@@ -5,7 +5,7 @@ use knarr_value::{LabelSelector, Quantity, Str, Value};
 
 use crate::attachments::{Attachment, ClaimName};
 use crate::plugins::volume_zone;
-use crate::pod::{controller, list};
+use crate::pod::{controller_reference, list_field};
 
 /// The annotation of a claim that says for which node its volume is to be created.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -63,7 +63,7 @@ impl Claim {
         let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
         Claim {
             id: Identity::of(name, object),
-            controller: controller(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
+            controller: controller_reference(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
             bound: !volume.is_empty() && (completed || phase == "Bound"),
             volume,
             phase,
@@ -71,7 +71,7 @@ impl Claim {
             selected_node: Some(text(&["metadata", "annotations", SELECTED_NODE])).filter(|node| !node.is_empty()),
             assumed: None,
             class: class_of(object),
-            modes: texts(object, &["spec", "accessModes"]),
+            modes: strings_at(object, &["spec", "accessModes"]),
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: text(&["spec", "volumeAttributesClassName"]),
             storage: quantity(object, &["spec", "resources", "requests", "storage"]),
@@ -128,14 +128,15 @@ impl Volume {
         let labels = object.path(&["metadata", "labels"]);
         Volume {
             id: Identity::of(name, object),
-            terms: required.map(|required| list(required, "nodeSelectorTerms").iter().map(Term::from_value).collect()),
+            terms: required
+                .map(|required| list_field(required, "nodeSelectorTerms").iter().map(Term::from_value).collect()),
             available: object.str_at(&["status", "phase"]) == "Available",
             deleting: non_null(object, &["metadata", "deletionTimestamp"]).is_some(),
             claim_ref: non_null(object, &["spec", "claimRef"])
                 .map(|to| ClaimRef { claim: (text(to, "namespace"), text(to, "name")), uid: text(to, "uid") }),
             assumed: None,
             class: class_of(object),
-            modes: texts(object, &["spec", "accessModes"]),
+            modes: strings_at(object, &["spec", "accessModes"]),
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: Str::from(object.str_at(&["spec", "volumeAttributesClassName"])),
             storage: quantity(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
@@ -145,7 +146,7 @@ impl Volume {
         }
     }
 
-    pub fn holder(&self) -> Option<&ClaimRef> {
+    pub fn effective_claim_ref(&self) -> Option<&ClaimRef> {
         self.assumed.as_ref().or(self.claim_ref.as_ref())
     }
 
@@ -169,12 +170,12 @@ pub struct Class {
 
 impl Class {
     pub fn of(object: &Value) -> Self {
-        let requirement = |each: &Value| one_of(each.str_at(&["key"]).into(), texts(each, &["values"]));
+        let requirement = |each: &Value| in_requirement(each.str_at(&["key"]).into(), strings_at(each, &["values"]));
         let term = |term: &Value| Term {
-            labels: list(term, "matchLabelExpressions").iter().map(requirement).collect(),
+            labels: list_field(term, "matchLabelExpressions").iter().map(requirement).collect(),
             fields: Vec::new(),
         };
-        let topologies = list(object, "allowedTopologies");
+        let topologies = list_field(object, "allowedTopologies");
         Class {
             waits: object.str_at(&["volumeBindingMode"]) == "WaitForFirstConsumer",
             provisioner: Str::from(object.str_at(&["provisioner"])),
@@ -182,7 +183,7 @@ impl Class {
         }
     }
 
-    pub fn provisions(&self) -> bool {
+    pub fn has_provisioner(&self) -> bool {
         !self.provisioner.is_empty() && self.provisioner != NO_PROVISIONER
     }
 }
@@ -203,7 +204,7 @@ impl Capacity {
         let topology = non_null(object, &["nodeTopology"])?;
         let mut term = Term::from_value(topology);
         let equal = labels_of(topology.get("matchLabels")).into_iter();
-        term.labels.extend(equal.map(|(key, value)| one_of(key, vec![value])));
+        term.labels.extend(equal.map(|(key, value)| in_requirement(key, vec![value])));
         Some(Capacity {
             class: Str::from(object.str_at(&["storageClassName"])),
             terms: (!term.labels.is_empty()).then(|| vec![term]),
@@ -212,7 +213,7 @@ impl Capacity {
     }
 }
 
-fn one_of(key: Str, values: Vec<Str>) -> Requirement {
+fn in_requirement(key: Str, values: Vec<Str>) -> Requirement {
     Requirement { key, operator: "In".into(), values }
 }
 
@@ -221,7 +222,7 @@ fn class_of(object: &Value) -> Str {
     Str::from(annotated.unwrap_or_else(|| object.str_at(&["spec", "storageClassName"])))
 }
 
-fn texts(object: &Value, path: &[&str]) -> Vec<Str> {
+fn strings_at(object: &Value, path: &[&str]) -> Vec<Str> {
     let list = object.path(path).and_then(Value::as_list).unwrap_or_default();
     list.iter().filter_map(Value::as_str).map(Str::from).collect()
 }

@@ -62,7 +62,7 @@ impl Reservation {
         (self.namespace.clone(), self.claim.name.clone())
     }
 
-    fn holder(&self) -> ClaimRef {
+    fn to_claim_ref(&self) -> ClaimRef {
         ClaimRef { claim: self.key(), uid: self.claim.uid.clone() }
     }
 }
@@ -75,7 +75,7 @@ impl Volumes {
         let reservation = |(key, volume): (&ClaimName, Option<&Str>)| {
             let (claim, volume) = (self.claims.get(key)?, volume.and_then(|name| self.volumes.get(name)));
             let writes = match volume {
-                Some(volume) => volume.holder().is_none_or(|holder| holder.uid != claim.id.uid),
+                Some(volume) => volume.effective_claim_ref().is_none_or(|holder| holder.uid != claim.id.uid),
                 None => self.selected_node(claim).is_none(),
             };
             Some(Reservation {
@@ -83,7 +83,7 @@ impl Volumes {
                 claim: claim.id.clone(),
                 volume: volume.map(|volume| volume.id.clone()),
                 writes,
-                by_controller: volume.is_some_and(|volume| volume.holder().is_none()),
+                by_controller: volume.is_some_and(|volume| volume.effective_claim_ref().is_none()),
             })
         };
         let mut reservations: Vec<Reservation> = unbound.iter().zip(chosen).filter_map(reservation).collect();
@@ -105,7 +105,7 @@ impl Volumes {
         if let Some(id) = &reservation.volume {
             if let Some(mut volume) = self.take_volume(&id.name) {
                 if volume.id == *id {
-                    volume.assumed = node.map(|_| reservation.holder());
+                    volume.assumed = node.map(|_| reservation.to_claim_ref());
                 }
                 self.add_volume(volume);
             }
@@ -115,11 +115,11 @@ impl Volumes {
     }
 
     /// Whether all claims are bound to volumes that the node can access. Fails if the binding cannot succeed.
-    pub(crate) fn check(&self, reservations: &[Reservation], host: Host<'_>) -> Result<bool, String> {
-        reservations.iter().try_fold(true, |all, each| Ok(self.check_one(each, host)? && all))
+    pub(crate) fn check_bindings(&self, reservations: &[Reservation], host: Host<'_>) -> Result<bool, String> {
+        reservations.iter().try_fold(true, |all, each| Ok(self.check_binding(each, host)? && all))
     }
 
-    fn check_one(&self, reservation: &Reservation, host: Host<'_>) -> Result<bool, String> {
+    fn check_binding(&self, reservation: &Reservation, host: Host<'_>) -> Result<bool, String> {
         let name = &reservation.claim.name;
         let Some(claim) = self.claims.get(&reservation.key()).filter(|c| c.id.uid == reservation.claim.uid) else {
             let what = if reservation.volume.is_some() { "binding" } else { "provisioning pvc" };
@@ -146,7 +146,7 @@ impl Volumes {
         let volume = self.volumes.get(chosen);
         let volume = volume.ok_or_else(|| format!("failed to check binding: persistentvolume {chosen:?} not found"))?;
         check_affinity(volume, host)?;
-        if volume.holder() != Some(&reservation.holder()) {
+        if volume.effective_claim_ref() != Some(&reservation.to_claim_ref()) {
             return Err(format!("ClaimRef got reset for pv {chosen:?}"));
         }
         Ok(false)

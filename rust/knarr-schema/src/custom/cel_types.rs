@@ -16,7 +16,7 @@ pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
         "integer" => Decl::int(),
         "number" => Decl::double(),
         "string" => {
-            let values = list(schema, "enum").iter().filter_map(Value::as_str);
+            let values = list_field(schema, "enum").iter().filter_map(Value::as_str);
             Decl::string(schema.str_at(&["format"]), limit("maxLength"), values.map(|s| s.len() as u64).max())
         }
         "array" => match schema.get("items") {
@@ -40,7 +40,7 @@ fn list_type(schema: &Value) -> ListType {
     match schema.str_at(&["x-kubernetes-list-type"]) {
         "set" => ListType::Set,
         "map" => {
-            let keys = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
+            let keys = list_field(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
             ListType::Keys(keys.map(Into::into).collect())
         }
         _ => ListType::Atomic,
@@ -51,9 +51,9 @@ fn object_decl(schema: &Value, object: bool) -> Decl {
     let none = Map::new();
     let mut properties = schema.get("properties").and_then(Value::as_map).unwrap_or(&none).clone();
     if object {
-        add_meta(&mut properties);
+        add_resource_fields(&mut properties);
     }
-    let required: BTreeSet<&str> = list(schema, "required").iter().filter_map(Value::as_str).collect();
+    let required: BTreeSet<&str> = list_field(schema, "required").iter().filter_map(Value::as_str).collect();
     Decl::object(properties.iter().map(|(name, inner)| Property {
         name,
         decl: child_decl(inner),
@@ -62,7 +62,7 @@ fn object_decl(schema: &Value, object: bool) -> Decl {
 }
 
 /// Declares the implicit fields. Rules see only the names in metadata, unless the schema declares these fields itself.
-fn add_meta(properties: &mut Map) {
+fn add_resource_fields(properties: &mut Map) {
     let is = |path: &[&str], kind: &str| {
         let (first, rest) = path.split_first()?;
         (properties.get(first)?.path(rest)?.str_at(&["type"]) == kind).then_some(())
@@ -82,6 +82,6 @@ fn add_meta(properties: &mut Map) {
     properties.insert("apiVersion", text);
 }
 
-fn list<'a>(schema: &'a Value, name: &str) -> &'a [Value] {
+fn list_field<'a>(schema: &'a Value, name: &str) -> &'a [Value] {
     schema.get(name).and_then(Value::as_list).unwrap_or_default()
 }

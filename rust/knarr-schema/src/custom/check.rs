@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use knarr_value::{Str, Value};
 
-use super::node::{AdditionalProperties, Checks, Child, Kind, List, Node};
+use super::node::{AdditionalProperties, ChildSchema, Constraints, Kind, List, Node};
 use super::old_items::OldItems;
 use crate::error::{FieldError, Reason, quote};
 
@@ -19,7 +19,7 @@ pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The errors of a value, and the number of checks that it passed.
 #[derive(Default)]
-struct Outcome {
+struct ValidationResult {
     errors: Vec<SchemaError>,
     /// The texts of `errors`.
     texts: BTreeSet<String>,
@@ -33,7 +33,7 @@ struct SchemaError {
     text: String,
 }
 
-impl Outcome {
+impl ValidationResult {
     fn add(&mut self, found: SchemaError) {
         if !self.is_full() && self.texts.insert(found.text.clone()) {
             self.text_bytes += found.text.len();
@@ -45,7 +45,7 @@ impl Outcome {
         self.text_bytes > ERROR_BYTES_MAX
     }
 
-    fn merge(&mut self, other: Outcome) {
+    fn merge(&mut self, other: ValidationResult) {
         self.matches += other.matches;
         other.errors.into_iter().for_each(|found| self.add(found));
     }
@@ -60,21 +60,21 @@ struct OldValue<'a> {
 }
 
 impl<'a> OldValue<'a> {
-    fn key(self, name: &str) -> Option<OldValue<'a>> {
+    fn descend_to_field(self, name: &str) -> Option<OldValue<'a>> {
         let (value, old) = (self.value.get(name)?, self.old.get(name)?);
         match self.node.child(name) {
-            Child::Known(node) => Some(OldValue { value, old, node }),
+            ChildSchema::Known(node) => Some(OldValue { value, old, node }),
             _ => None,
         }
     }
 
     /// Indexes the old items. Only lists of type `map` can be correlated.
-    fn items(self) -> Option<OldItems<'a>> {
+    fn index_old_items(self) -> Option<OldItems<'a>> {
         let List::Map(keys) = &self.node.list else { return None };
         Some(OldItems::new(self.old.as_list()?, keys))
     }
 
-    fn index(self, index: usize, items: &OldItems<'a>) -> Option<OldValue<'a>> {
+    fn descend_to_item(self, index: usize, items: &OldItems<'a>) -> Option<OldValue<'a>> {
         let value = self.value.as_list()?.get(index)?;
         let old = items.find(value)?;
         Some(OldValue { value, old, node: self.node.items.as_deref()? })
@@ -124,7 +124,13 @@ impl Validator<'_> {
     }
 
     /// Validates a value, ignoring its errors if it is unchanged.
-    fn check_ratcheted(&self, node: &Node, value: &Value, path: &mut String, old: Option<OldValue<'_>>) -> Outcome {
+    fn check_ratcheted(
+        &self,
+        node: &Node,
+        value: &Value,
+        path: &mut String,
+        old: Option<OldValue<'_>>,
+    ) -> ValidationResult {
         let mut outcome = self.check_value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
             outcome.errors.clear();
@@ -134,11 +140,17 @@ impl Validator<'_> {
         outcome
     }
 
-    fn check_value(&self, node: &Node, value: &Value, path: &mut String, old: Option<OldValue<'_>>) -> Outcome {
-        static NONE: Checks = Checks::NONE;
+    fn check_value(
+        &self,
+        node: &Node,
+        value: &Value,
+        path: &mut String,
+        old: Option<OldValue<'_>>,
+    ) -> ValidationResult {
+        static NONE: Constraints = Constraints::NONE;
         knarr_cel::interrupt::check();
         let checks = node.checks.as_deref().unwrap_or(&NONE);
-        let mut out = Outcome::default();
+        let mut out = ValidationResult::default();
         let typed = node.int_or_string || node.kind != Kind::Any;
         if typed || checks.format.is_some() {
             match self.type_error(node, checks, value, path) {
@@ -157,7 +169,7 @@ impl Validator<'_> {
             Value::Str(text) => self.check_string(checks, text, path, &mut out),
             Value::Int(_) | Value::Float(_) => self.check_number(checks, value, path, &mut out),
             Value::List(items) => {
-                let old_items = old.and_then(OldValue::items);
+                let old_items = old.and_then(OldValue::index_old_items);
                 for (index, item) in items.iter().enumerate() {
                     if let Some(inner) = node.items.as_ref().filter(|_| !out.is_full()) {
                         let end = path.len();
@@ -166,7 +178,7 @@ impl Validator<'_> {
                             inner,
                             item,
                             path,
-                            old.and_then(|old| old.index(index, old_items.as_ref()?)),
+                            old.and_then(|old| old.descend_to_item(index, old_items.as_ref()?)),
                         ));
                         path.truncate(end);
                     }
@@ -183,7 +195,7 @@ impl Validator<'_> {
         out
     }
 
-    fn type_error(&self, node: &Node, checks: &Checks, value: &Value, path: &str) -> Option<SchemaError> {
+    fn type_error(&self, node: &Node, checks: &Constraints, value: &Value, path: &str) -> Option<SchemaError> {
         let wanted = match node.kind {
             _ if node.int_or_string => "integer,string",
             Kind::Any => "",
@@ -228,10 +240,10 @@ impl Validator<'_> {
         if fits { None } else { refused(wanted, found) }
     }
 
-    fn check_enum(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
+    fn check_enum(&self, checks: &Constraints, value: &Value, path: &str, out: &mut ValidationResult) {
         let listed = match value {
             Value::Str(text) => checks.enumerated_texts.contains(text),
-            _ => checks.enumeration.iter().any(|one| equal(one, value)),
+            _ => checks.enumeration.iter().any(|one| json_equal(one, value)),
         };
         if listed || checks.enumeration.is_empty() {
             return;
@@ -243,7 +255,7 @@ impl Validator<'_> {
         out.add(found);
     }
 
-    fn check_string(&self, checks: &Checks, text: &Str, path: &str, out: &mut Outcome) {
+    fn check_string(&self, checks: &Constraints, text: &Str, path: &str, out: &mut ValidationResult) {
         let length = || text.chars().count() as i64;
         if let Some(max) = checks.max_length.filter(|max| length() > *max) {
             let mut found = self.error_at(Reason::TooLong, path, text, &format!("should be at most {max} chars long"));
@@ -264,7 +276,7 @@ impl Validator<'_> {
         }
     }
 
-    fn check_number(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
+    fn check_number(&self, checks: &Constraints, value: &Value, path: &str, out: &mut ValidationResult) {
         let number = value.as_f64().unwrap_or(0.0);
         // For an integer value, truncate the bound before comparing.
         let bound = |bound: f64| match value {
@@ -307,7 +319,14 @@ impl Validator<'_> {
         out.matches += 2;
     }
 
-    fn check_size(&self, size: usize, (min, max): (Option<i64>, Option<i64>), of: &str, path: &str, out: &mut Outcome) {
+    fn check_size(
+        &self,
+        size: usize,
+        (min, max): (Option<i64>, Option<i64>),
+        of: &str,
+        path: &str,
+        out: &mut ValidationResult,
+    ) {
         let count = size as i64;
         if let Some(min) = min.filter(|min| count < *min) {
             out.add(self.error_at(Reason::Invalid, path, count, &format!("should have at least {min} {of}")));
@@ -322,11 +341,11 @@ impl Validator<'_> {
     fn check_object(
         &self,
         node: &Node,
-        checks: &Checks,
+        checks: &Constraints,
         value: &Value,
         path: &mut String,
         old: Option<OldValue<'_>>,
-        out: &mut Outcome,
+        out: &mut ValidationResult,
     ) {
         let Some(map) = value.as_map() else { return };
         self.check_size(map.len(), (checks.min_properties, checks.max_properties), "properties", path, out);
@@ -359,7 +378,7 @@ impl Validator<'_> {
             path.push_str(name);
             // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
             let typed = end == 0 && matches!(name.as_str(), "kind" | "apiVersion");
-            let old = if typed { None } else { old.and_then(|old| old.key(name)) };
+            let old = if typed { None } else { old.and_then(|old| old.descend_to_field(name)) };
             out.merge(self.check_ratcheted(below, inner, path, old));
             path.truncate(end);
         }
@@ -374,15 +393,15 @@ impl Validator<'_> {
 
     fn check_combinators(
         &self,
-        checks: &Checks,
+        checks: &Constraints,
         value: &Value,
         path: &mut String,
         old: Option<OldValue<'_>>,
-        out: &mut Outcome,
+        out: &mut ValidationResult,
     ) {
         out.matches += 1;
         if !checks.any_of.is_empty() {
-            let (mut best, mut fits) = (Outcome::default(), false);
+            let (mut best, mut fits) = (ValidationResult::default(), false);
             for (index, one) in checks.any_of.iter().enumerate() {
                 let outcome = self.check_value(one, value, path, old);
                 fits = outcome.errors.is_empty();
@@ -399,7 +418,7 @@ impl Validator<'_> {
             out.merge(best);
         }
         if !checks.one_of.is_empty() {
-            let (mut best, mut first, mut valid) = (None::<Outcome>, None, 0);
+            let (mut best, mut first, mut valid) = (None::<ValidationResult>, None, 0);
             for one in &checks.one_of {
                 let outcome = self.check_value(one, value, path, old);
                 if outcome.errors.is_empty() {
@@ -441,9 +460,9 @@ impl Validator<'_> {
     }
 }
 
-impl Checks {
+impl Constraints {
     /// The empty set of constraints.
-    const NONE: Checks = Checks {
+    const NONE: Constraints = Constraints {
         format: None,
         maximum: None,
         exclusive_maximum: false,
@@ -475,7 +494,7 @@ fn is_integer(f: f64) -> bool {
 }
 
 /// Equality of JSON values, for which 1 and 1.0 are the same number.
-fn equal(a: &Value, b: &Value) -> bool {
+fn json_equal(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Int(_) | Value::Float(_), Value::Int(_) | Value::Float(_)) => a.as_f64() == b.as_f64(),
         _ => a == b,

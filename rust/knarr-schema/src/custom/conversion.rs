@@ -53,7 +53,7 @@ impl Custom {
         if let Some(version) = self.versions.iter().find(|one| one.name == version) {
             prune_to_schema(&mut value, &version.root, &mut Vec::new());
         }
-        prune::sort(&mut value);
+        prune::sort_fields(&mut value);
         value
     }
 
@@ -61,7 +61,7 @@ impl Custom {
     pub fn prepare_converted_for_storage(&self, value: Value) -> Value {
         let mut value = self.prune_converted(&self.storage_version().name, value);
         prune::apply_defaults(&mut value, &self.storage_version().root);
-        prune::sort(&mut value);
+        prune::sort_fields(&mut value);
         value
     }
 }

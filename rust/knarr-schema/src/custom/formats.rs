@@ -143,24 +143,24 @@ fn is_mac(text: &str) -> bool {
     groups(':', 2, [6, 8, 20]) || groups('-', 2, [6, 8, 20]) || groups('.', 4, [3, 4, 10])
 }
 
-fn digits(text: &str, keep: impl Fn(char) -> bool) -> String {
+fn filter_chars(text: &str, keep: impl Fn(char) -> bool) -> String {
     text.chars().filter(|c| keep(*c)).collect()
 }
 
 fn is_isbn10(text: &str) -> bool {
-    let plain = digits(text, |c| !(c == '-' || c.is_ascii_whitespace()));
+    let plain = filter_chars(text, |c| !(c == '-' || c.is_ascii_whitespace()));
     let value = |(at, c): (usize, char)| (at as u32 + 1) * c.to_digit(10).unwrap_or(10);
     ISBN10.is_match(&plain) && plain.chars().enumerate().map(value).sum::<u32>().is_multiple_of(11)
 }
 
 fn is_isbn13(text: &str) -> bool {
-    let plain = digits(text, |c| !(c == '-' || c.is_ascii_whitespace()));
+    let plain = filter_chars(text, |c| !(c == '-' || c.is_ascii_whitespace()));
     let value = |(at, c): (usize, char)| if at % 2 == 0 { 1 } else { 3 } * c.to_digit(10).unwrap_or(0);
     ISBN13.is_match(&plain) && plain.chars().enumerate().map(value).sum::<u32>().is_multiple_of(10)
 }
 
 fn is_credit_card(text: &str) -> bool {
-    let plain = digits(text, |c| c.is_ascii_digit());
+    let plain = filter_chars(text, |c| c.is_ascii_digit());
     let value = |(at, c): (usize, char)| {
         let digit = c.to_digit(10).unwrap_or(0);
         if at % 2 == 1 { digit * 2 / 10 + digit * 2 % 10 } else { digit }

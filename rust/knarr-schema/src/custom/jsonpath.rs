@@ -57,7 +57,7 @@ impl JsonPath {
         let mut paths = Vec::new();
         while !text.is_empty() {
             let mut parser = Parser { rest: text, depth: 0 };
-            let is_path = parser.take("{");
+            let is_path = parser.consume_prefix("{");
             paths.push(if is_path {
                 parser.parse_path()?
             } else {
@@ -75,7 +75,7 @@ impl JsonPath {
     }
 
     /// Returns the first match, or None if there is none, the search fails, or it exceeds [`VISITS_MAX`].
-    pub fn first<'v>(&'v self, value: &'v Value) -> Option<&'v Value> {
+    pub fn first_match<'v>(&'v self, value: &'v Value) -> Option<&'v Value> {
         self.run(value, Search { allow_missing: true, visits_left: VISITS_MAX }).ok()?.first()?.first().copied()
     }
 
@@ -133,7 +133,7 @@ impl Search {
         found: &mut Vec<Values<'v>>,
     ) -> Result<(), Error<'v>> {
         for Block(path, body) in all {
-            let values = self.walk(path, vec![value])?;
+            let values = self.eval_path(path, vec![value])?;
             match body {
                 Some(body) => values.into_iter().try_for_each(|value| self.eval_blocks(body, value, found))?,
                 None => found.push(values),
@@ -142,19 +142,19 @@ impl Search {
         Ok(())
     }
 
-    fn walk<'v>(&mut self, path: &'v [Step], values: Values<'v>) -> Result<Values<'v>, Error<'v>> {
+    fn eval_path<'v>(&mut self, path: &'v [Step], values: Values<'v>) -> Result<Values<'v>, Error<'v>> {
         self.count_visits(1 + path.len() + values.len())?;
-        path.iter().try_fold(values, |values, step| self.step(step, &values))
+        path.iter().try_fold(values, |values, step| self.eval_step(step, &values))
     }
 
-    fn step<'v>(&mut self, step: &'v Step, values: &[&'v Value]) -> Result<Values<'v>, Error<'v>> {
+    fn eval_step<'v>(&mut self, step: &'v Step, values: &[&'v Value]) -> Result<Values<'v>, Error<'v>> {
         let mut found = Vec::new();
         match step {
             Step::Constant(text @ Value::Str(_)) => found.push(text),
             Step::Word(word) => return fail(format!("unrecognized identifier {word}")),
             Step::Union(paths) => {
                 for path in paths {
-                    found.extend(self.walk(path, values.to_vec())?);
+                    found.extend(self.eval_path(path, values.to_vec())?);
                 }
             }
             _ => values.iter().try_for_each(|value| self.add_matches(step, value, &mut found))?,
@@ -181,7 +181,7 @@ impl Search {
             }
             (Step::Filter(left, operator, right), Value::List(items)) => {
                 for item in items {
-                    found.extend(self.accepts(item, left, operator, right)?.then_some(item));
+                    found.extend(self.matches_filter(item, left, operator, right)?.then_some(item));
                 }
             }
             (Step::Filter(..), _) => return Err(Error::CannotFilter(value)),
@@ -195,17 +195,23 @@ impl Search {
         self.count_visits(found.len() - before)
     }
 
-    fn accepts<'v>(&mut self, item: &'v Value, left: &'v Path, sign: &str, right: &'v Path) -> Result<bool, Error<'v>> {
+    fn matches_filter<'v>(
+        &mut self,
+        item: &'v Value,
+        left: &'v Path,
+        sign: &str,
+        right: &'v Path,
+    ) -> Result<bool, Error<'v>> {
         if sign.is_empty() {
             // In Go, a failed step returns its input, so the test passes unless a field is missing.
-            return match self.walk(left, vec![item]) {
+            return match self.eval_path(left, vec![item]) {
                 Err(Error::Other(_)) => self.count_visits(1).map(|()| false),
                 found => Ok(found.map_or(true, |found| !found.is_empty())),
             };
         }
         let mut sides = Vec::new();
         for path in [left, right] {
-            match self.walk(path, vec![item])?[..] {
+            match self.eval_path(path, vec![item])?[..] {
                 [] => return Ok(false),
                 [side] => sides.push(side),
                 _ => return fail("can only compare one element at a time"),
@@ -263,7 +269,7 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
-    fn take(&mut self, prefix: &str) -> bool {
+    fn consume_prefix(&mut self, prefix: &str) -> bool {
         self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
     }
 
@@ -281,20 +287,20 @@ impl<'t> Parser<'t> {
     fn parse_path(&mut self) -> Result<Path, String> {
         let mut steps = Vec::new();
         let begins_word = |c: char| c == '_' || c.is_alphanumeric();
-        while !self.take("}") {
+        while !self.consume_prefix("}") {
             match self.rest.chars().next() {
                 None | Some('\r' | '\n') => return Err("unclosed action".into()),
                 Some(' ' | '@' | '$') => self.rest = &self.rest[1..],
-                _ if self.take("[?(") => steps.push(self.parse_filter()?),
-                _ if self.take("[") => steps.extend(self.parse_brackets()?),
-                _ if self.take("..") => {
+                _ if self.consume_prefix("[?(") => steps.push(self.parse_filter()?),
+                _ if self.consume_prefix("[") => steps.extend(self.parse_brackets()?),
+                _ if self.consume_prefix("..") => {
                     if steps.last() == Some(&Step::Descent) {
                         return Err("invalid multiple recursive descent".into());
                     }
                     steps.push(Step::Descent);
                     steps.extend(self.rest.starts_with(begins_word).then(|| self.parse_field()));
                 }
-                _ if self.take(".") => steps.push(self.parse_field()),
+                _ if self.consume_prefix(".") => steps.push(self.parse_field()),
                 Some(quote @ ('"' | '\'')) => steps.push(Step::Constant(self.parse_quoted(quote)?.into())),
                 Some('+' | '-' | '0'..='9') => steps.push(Step::Constant(self.parse_number()?)),
                 Some(c) if begins_word(c) => {
@@ -333,7 +339,7 @@ impl<'t> Parser<'t> {
     fn parse_quoted(&mut self, quote: char) -> Result<String, String> {
         let (whole, mut before) = (self.rest, '\\');
         let length = self.take_until(|c| (std::mem::replace(&mut before, c) != '\\' && c == quote) || c == '\n').len();
-        if !self.take(&quote.to_string()) {
+        if !self.consume_prefix(&quote.to_string()) {
             return Err("unterminated quoted string".into());
         }
         let text = &whole[..=length];
@@ -342,7 +348,7 @@ impl<'t> Parser<'t> {
 
     fn parse_brackets(&mut self) -> Result<Path, String> {
         let text = self.take_until(|c| c == ']' || c == '\n');
-        if !self.take("]") {
+        if !self.consume_prefix("]") {
             return Err("unterminated array".into());
         }
         if text.contains(',') {
@@ -373,10 +379,10 @@ impl<'t> Parser<'t> {
             quote = quote.or(matches!(c, '"' | '\'').then_some(c));
             c == '\n' || (c == ')' && quote.is_some() == is_closed)
         });
-        if !self.take(")") {
+        if !self.consume_prefix(")") {
             return Err("unterminated filter".into());
         }
-        if !self.take("]") {
+        if !self.consume_prefix("]") {
             return Err("unclosed array expect ]".into());
         }
         let (mut parts, is_operator) = (Parser { rest: text, depth: 0 }, |c| "!<>=".contains(c));
@@ -455,7 +461,7 @@ mod tests {
     #[test]
     fn a_column_that_multiplies_its_matches_is_empty() {
         let object = (0..100).fold(value!(1), |inner, _| value!({"a": inner}));
-        let has_value = |path: &str| JsonPath::parse(path).expect("a path").first(&object).is_some();
+        let has_value = |path: &str| JsonPath::parse(path).expect("a path").first_match(&object).is_some();
         assert!(has_value("..a..a"));
         assert!(!has_value(&"..a".repeat(20)));
         assert!(!has_value(&"['a','a']".repeat(40)));

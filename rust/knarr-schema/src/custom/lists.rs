@@ -4,7 +4,7 @@
 
 use knarr_value::{Map, Str, Value};
 
-use super::node::{Child, List, Node};
+use super::node::{ChildSchema, List, Node};
 use crate::error::FieldError;
 use crate::formats;
 use crate::path::Path;
@@ -18,7 +18,7 @@ pub fn validate_unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut
             for (name, inner) in map {
                 match (node.property(name), node.child(name)) {
                     (Some(below), _) => validate_unique(inner, below, &path.field(name), errors),
-                    (None, Child::Known(below)) => validate_unique(inner, below, &path.key(name), errors),
+                    (None, ChildSchema::Known(below)) => validate_unique(inner, below, &path.key(name), errors),
                     _ => {}
                 }
             }
@@ -77,7 +77,7 @@ pub fn validate_embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &m
     match value {
         Value::Map(map) => {
             for (name, inner) in map {
-                if let Child::Known(below) = node.child(name) {
+                if let ChildSchema::Known(below) = node.child(name) {
                     let here = if node.property(name).is_some() { path.field(name) } else { path.key(name) };
                     validate_subtree(inner, below, &here, errors);
                 }
@@ -113,7 +113,7 @@ fn validate_resource_fields(object: &Map, path: &Path<'_>, errors: &mut Vec<Fiel
             continue;
         };
         let text = given.as_str().unwrap_or("");
-        let faults = if name == "kind" { formats::dns1035_label(&text.to_lowercase()) } else { Vec::new() };
+        let faults = if name == "kind" { formats::validate_dns1035_label(&text.to_lowercase()) } else { Vec::new() };
         if given.as_str().is_none() {
             errors.push(FieldError::invalid(here, given.clone(), "must be a string"));
         } else if text.is_empty() {
@@ -134,5 +134,5 @@ fn check_metadata(mut metadata: Value, path: &Path<'_>, errors: &mut Vec<FieldEr
     let namespaced = !metadata.str_at(&["namespace"]).is_empty();
     let frame = Frame::new(&metadata, None, None);
     let scope = Scope { value: &metadata, old: None, path, frame: &frame, groups: &NoGroups };
-    Meta::Create { name: formats::path_segment, namespaced, finalizers: Finalizers::Any }.run(&scope, errors);
+    Meta::Create { name: formats::validate_path_segment, namespaced, finalizers: Finalizers::Any }.run(&scope, errors);
 }

@@ -89,7 +89,7 @@ impl Custom {
         let own = Arc::new(Version {
             defaults_status,
             name: Str::from(version),
-            tag: Str::from(format!("{version}@{:x}{suffix}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
+            tag: Str::from(format!("{version}@{:x}{suffix}", hash_schema(&schema, 0xcbf2_9ce4_8422_2325))),
             expensive: rules.is_some() || root.is_expensive(),
             root,
             rules,
@@ -109,7 +109,7 @@ impl Custom {
     }
 
     /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
-    pub fn link(versions: &mut [&mut Custom]) -> Result<Vec<bool>, CompileError> {
+    pub fn link_versions(versions: &mut [&mut Custom]) -> Result<Vec<bool>, CompileError> {
         let all: Vec<Arc<Version>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
         let stored = versions.iter().position(|one| one.is_storage);
         let stored = stored.ok_or_else(|| CompileError::new("custom", "no version is stored"))?;
@@ -130,7 +130,7 @@ impl Custom {
         self.own.expensive || self.storage_version().expensive
     }
 
-    pub fn meta(&self) -> TypeId {
+    pub fn metadata_type(&self) -> TypeId {
         self.meta
     }
 
@@ -139,7 +139,7 @@ impl Custom {
     }
 
     /// Whether objects are stored in this version.
-    pub fn is_stored(&self) -> bool {
+    pub fn is_storage_version(&self) -> bool {
         Arc::ptr_eq(&self.own, self.storage_version())
     }
 
@@ -150,7 +150,7 @@ impl Custom {
 
     /// Whether a record with the schema tag `form` can be served in this version unchanged.
     pub fn can_serve_unchanged(&self, form: &str) -> bool {
-        form == self.own.tag || (form.is_empty() && self.is_stored() && !self.own.defaults_status)
+        form == self.own.tag || (form.is_empty() && self.is_storage_version() && !self.own.defaults_status)
     }
 
     /// Decodes the metadata of a body and prunes the rest. Only type errors in metadata fail here; validation finds the
@@ -162,7 +162,7 @@ impl Custom {
         for name in ["kind", "apiVersion"] {
             if let Some(other) = map.get(name).filter(|value| value.as_str().is_none()) {
                 let found = other.type_name();
-                return Err(DecodeError::plain(format!(
+                return Err(DecodeError::from_message(format!(
                     "json: cannot unmarshal {found} into Go struct field {kind}.{name} of type string"
                 )));
             }
@@ -176,12 +176,12 @@ impl Custom {
         prune_to_schema(&mut value, &self.own.root, &mut pruned);
         if node::default_growth_bytes(&value, &self.own.root) > node::DEFAULT_BYTES_MAX {
             let max = node::DEFAULT_BYTES_MAX;
-            return Err(DecodeError::plain(format!("the schema's defaults would add more than {max} bytes")));
+            return Err(DecodeError::from_message(format!("the schema's defaults would add more than {max} bytes")));
         }
         pruned.sort();
         unknown.append(&mut pruned);
         prune::decode_embedded(types, self.meta, &mut value, &self.own.root, &Path::ROOT, &mut unknown)?;
-        Ok(DecodedObject { value, unknown: unknown.iter().map(|path| prune::unknown_field(path)).collect() })
+        Ok(DecodedObject { value, unknown: unknown.iter().map(|path| prune::unknown_field_message(path)).collect() })
     }
 
     pub fn default(&self, value: &mut Value) {
@@ -189,15 +189,15 @@ impl Custom {
     }
 
     /// Sets the default of a new object's status. Kubernetes does so on each read, hence after validation.
-    pub fn default_status(&self, value: &mut Value) {
-        if self.own.defaults_status && self.is_stored() {
+    pub fn apply_status_default(&self, value: &mut Value) {
+        if self.own.defaults_status && self.is_storage_version() {
             self.default(value);
-            prune::sort(value);
+            prune::sort_fields(value);
         }
     }
 
     /// Converts the fields of a record with the schema tag `form` to this version.
-    pub fn read(&self, form: &str, fields: Map) -> Map {
+    pub fn convert_record(&self, form: &str, fields: Map) -> Map {
         if self.can_serve_unchanged(form) {
             return fields;
         }
@@ -205,7 +205,7 @@ impl Custom {
         if !Arc::ptr_eq(self.version_of_tag(form), &self.own) {
             prune_to_schema(&mut value, &self.own.root, &mut Vec::new());
         }
-        prune::sort(&mut value);
+        prune::sort_fields(&mut value);
         match value {
             Value::Map(fields) => fields,
             _ => Map::new(),
@@ -220,7 +220,7 @@ impl Custom {
 
     /// Converts an object to the storage version.
     pub fn to_stored<'v>(&self, value: &'v Value) -> Cow<'v, Value> {
-        if self.is_stored() {
+        if self.is_storage_version() {
             return Cow::Borrowed(value);
         }
         let mut value = value.clone();
@@ -259,7 +259,7 @@ impl Custom {
             errors.extend(found);
         }
         if let Some(rules) = &self.own.rules {
-            rules.check_all(value, old, &mut errors);
+            rules.append_violations(value, old, &mut errors);
         }
         errors
     }
@@ -301,7 +301,7 @@ impl Custom {
         };
         for name in added {
             let begin = format!("metadata.finalizers: {}: ", crate::error::quote(name));
-            warnings.extend(crate::formats::qualified_name(name).iter().map(|why| format!("{begin}{why}")));
+            warnings.extend(crate::formats::validate_qualified_name(name).iter().map(|why| format!("{begin}{why}")));
             if !name.contains('/') && !STANDARD.contains(&name) {
                 let path = if name.contains('.') { " including a path (/)" } else { "" };
                 warnings.push(format!(
@@ -316,7 +316,7 @@ impl Custom {
 
 /// The error text of apimachinery's accessors for a type mismatch.
 fn accessor_error(path: &[Str], found: &Value, wanted: &str) -> String {
-    let (path, text, found) = (path.join("."), crate::patch::go_text(found), go_type(found));
+    let (path, text, found) = (path.join("."), crate::patch::format_go_value(found), go_type(found));
     format!(".{path} accessor error: {text} is of the type {found}, expected {wanted}")
 }
 
@@ -340,16 +340,16 @@ fn prune_to_schema(value: &mut Value, root: &Node, unknown: &mut Vec<String>) {
 }
 
 /// A hash (FNV-1a) of a schema, without its descriptions.
-fn digest(schema: &Value, hash: u64) -> u64 {
+fn hash_schema(schema: &Value, hash: u64) -> u64 {
     let text = |hash: u64, text: &str| {
         text.bytes().chain([0]).fold(hash, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3))
     };
     match schema {
         Value::Map(map) => {
             let parts = map.iter().filter(|(name, inner)| name.as_str() != "description" || inner.as_str().is_none());
-            text(parts.fold(text(hash, "{"), |hash, (name, inner)| digest(inner, text(hash, name))), "}")
+            text(parts.fold(text(hash, "{"), |hash, (name, inner)| hash_schema(inner, text(hash, name))), "}")
         }
-        Value::List(items) => text(items.iter().fold(text(hash, "["), |hash, item| digest(item, hash)), "]"),
+        Value::List(items) => text(items.iter().fold(text(hash, "["), |hash, item| hash_schema(item, hash)), "]"),
         scalar => text(hash, &scalar.to_string()),
     }
 }

@@ -72,12 +72,12 @@ pub struct Node {
     pub properties: Vec<(Str, Node)>,
     pub additional: AdditionalProperties,
     pub items: Option<Box<Node>>,
-    pub checks: Option<Box<Checks>>,
+    pub checks: Option<Box<Constraints>>,
 }
 
 /// The constraints on a value other than its type.
 #[derive(Debug, Default)]
-pub struct Checks {
+pub struct Constraints {
     pub format: Option<Format>,
     pub maximum: Option<f64>,
     pub exclusive_maximum: bool,
@@ -103,7 +103,7 @@ pub struct Checks {
 
 /// The schema of a map's entry, if it has one.
 #[derive(Clone, Copy)]
-pub enum Child<'a> {
+pub enum ChildSchema<'a> {
     Known(&'a Node),
     /// The entry is allowed by `additionalProperties: true` and has no schema.
     Untyped,
@@ -124,18 +124,18 @@ impl Node {
     }
 
     /// The schema of a map's entry.
-    pub fn child(&self, name: &str) -> Child<'_> {
+    pub fn child(&self, name: &str) -> ChildSchema<'_> {
         match (self.property(name), &self.additional) {
-            (Some(node), _) => Child::Known(node),
-            (None, AdditionalProperties::Schema(node)) => Child::Known(node),
-            (None, AdditionalProperties::Allowed(_)) => Child::Untyped,
-            (None, AdditionalProperties::Unset) => Child::Unknown,
+            (Some(node), _) => ChildSchema::Known(node),
+            (None, AdditionalProperties::Schema(node)) => ChildSchema::Known(node),
+            (None, AdditionalProperties::Allowed(_)) => ChildSchema::Untyped,
+            (None, AdditionalProperties::Unset) => ChildSchema::Unknown,
         }
     }
 
     /// Whether validating a value can take more than linear time.
     pub fn is_expensive(&self) -> bool {
-        let is_expensive = |checks: &Checks| {
+        let is_expensive = |checks: &Constraints| {
             checks.pattern.is_some()
                 || checks.not.is_some()
                 || checks.enumeration.len() + checks.required.len() > 32
@@ -176,7 +176,7 @@ pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
             let missing =
                 node.properties.iter().filter(|(name, below)| below.default.is_some() && !map.contains_key(name));
             let present = map.iter().map(|(name, inner)| match node.child(name) {
-                Child::Known(below) => of(inner, below),
+                ChildSchema::Known(below) => of(inner, below),
                 _ => 0,
             });
             capped_sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
@@ -231,7 +231,7 @@ impl Builder {
             atomic: text("x-kubernetes-map-type") == "atomic",
             list: match text("x-kubernetes-list-type") {
                 "set" => List::Set,
-                "map" => List::Map(texts(schema.get("x-kubernetes-list-map-keys"))),
+                "map" => List::Map(string_list(schema.get("x-kubernetes-list-map-keys"))),
                 _ => List::Atomic,
             },
             default: schema.get("default").filter(|value| !value.is_null()).cloned(),
@@ -252,7 +252,7 @@ impl Builder {
         node
     }
 
-    fn build_checks(&mut self, schema: &Value) -> Option<Box<Checks>> {
+    fn build_checks(&mut self, schema: &Value) -> Option<Box<Constraints>> {
         const VALIDATION_KEYWORDS: [&str; 18] = [
             "format",
             "maximum",
@@ -290,7 +290,7 @@ impl Builder {
             let shared = self.patterns.entry(Str::from(pattern)).or_insert_with(|| Arc::new(Pattern::new(pattern)));
             Arc::clone(shared)
         });
-        Some(Box::new(Checks {
+        Some(Box::new(Constraints {
             format: Format::find(text("format")),
             maximum: float("maximum"),
             exclusive_maximum: flag("exclusiveMaximum"),
@@ -305,8 +305,8 @@ impl Builder {
             max_properties: count("maxProperties"),
             min_properties: count("minProperties"),
             enumeration: schema.get("enum").and_then(Value::as_list).unwrap_or_default().to_vec(),
-            enumerated_texts: texts(schema.get("enum")).into_iter().collect(),
-            required: texts(schema.get("required")),
+            enumerated_texts: string_list(schema.get("enum")).into_iter().collect(),
+            required: string_list(schema.get("required")),
             all_of,
             any_of,
             one_of,
@@ -315,6 +315,6 @@ impl Builder {
     }
 }
 
-fn texts(list: Option<&Value>) -> Vec<Str> {
+fn string_list(list: Option<&Value>) -> Vec<Str> {
     list.and_then(Value::as_list).unwrap_or_default().iter().filter_map(Value::as_str).map(Str::from).collect()
 }

@@ -5,7 +5,7 @@
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Value};
 
-use super::node::{AdditionalProperties, Child, DEFAULT_BYTES_MAX, Node, default_growth_bytes, needs_default};
+use super::node::{AdditionalProperties, ChildSchema, DEFAULT_BYTES_MAX, Node, default_growth_bytes, needs_default};
 use crate::decode::{DecodeError, decode};
 use crate::error::{FieldError, quote};
 use crate::path::Path;
@@ -26,8 +26,9 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
                 map.clear();
                 return;
             };
-            let surplus =
-                |name: &str| !(node.embedded && is_resource_field(name)) && matches!(node.child(name), Child::Unknown);
+            let surplus = |name: &str| {
+                !(node.embedded && is_resource_field(name)) && matches!(node.child(name), ChildSchema::Unknown)
+            };
             if !kept && map.keys().any(|name| surplus(name)) {
                 map.retain(|name, _| {
                     let gone = surplus(name);
@@ -40,9 +41,9 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
             for (name, inner) in map.iter_mut() {
                 match node.child(name) {
                     _ if node.embedded && is_resource_field(name) => {}
-                    Child::Known(below) => prune(inner, Some(below), false, &path.field(name), unknown),
-                    Child::Untyped => prune(inner, None, false, &path.field(name), unknown),
-                    Child::Unknown => {}
+                    ChildSchema::Known(below) => prune(inner, Some(below), false, &path.field(name), unknown),
+                    ChildSchema::Untyped => prune(inner, None, false, &path.field(name), unknown),
+                    ChildSchema::Unknown => {}
                 }
             }
         }
@@ -61,7 +62,7 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
     match value {
         Value::Map(map) => {
             let known = |name: &str| match node.child(name) {
-                Child::Known(below) => Some(below),
+                ChildSchema::Known(below) => Some(below),
                 _ => None,
             };
             let surplus = |name: &str, inner: &Value| {
@@ -146,7 +147,7 @@ pub fn decode_embedded(
     match value {
         Value::Map(map) => {
             for (name, inner) in map.iter_mut() {
-                let Child::Known(below) = node.child(name) else { continue };
+                let ChildSchema::Known(below) = node.child(name) else { continue };
                 let here = path.field(name);
                 if let (true, Value::Map(object)) = (below.embedded, &mut *inner) {
                     decode_resource_fields(types, meta, object, &here, unknown)?;
@@ -180,7 +181,7 @@ fn decode_resource_fields(
     for name in ["apiVersion", "kind"] {
         if let Some(value) = object.get(name).filter(|value| value.as_str().is_none()) {
             let error = FieldError::invalid(path.child(name), value.clone(), "must be a string");
-            return Err(DecodeError::plain(error.to_string()));
+            return Err(DecodeError::from_message(error.to_string()));
         }
     }
     if let Some(metadata) = object.get_mut("metadata") {
@@ -188,7 +189,7 @@ fn decode_resource_fields(
         let decoded = decode_metadata(types, meta, metadata.clone(), &place, unknown);
         *metadata = decoded.map_err(|error| {
             let error = FieldError::invalid(place, metadata.clone(), error.to_string());
-            DecodeError::plain(error.to_string())
+            DecodeError::from_message(error.to_string())
         })?;
     }
     Ok(())
@@ -214,15 +215,15 @@ pub fn decode_metadata(
 }
 
 /// Formats a strict decoding error: `unknown field "spec.x"`.
-pub fn unknown_field(path: &str) -> String {
+pub fn unknown_field_message(path: &str) -> String {
     format!("unknown field {}", quote(path))
 }
 
 /// Sorts all fields except those of metadata, as Go sorts map keys, so that equal objects have equal JSON.
-pub fn sort(value: &mut Value) {
+pub fn sort_fields(value: &mut Value) {
     if let Value::Map(map) = value {
         sort_keys(map);
-        map.iter_mut().filter(|(name, _)| name.as_str() != "metadata").for_each(|(_, inner)| sort_all(inner));
+        map.iter_mut().filter(|(name, _)| name.as_str() != "metadata").for_each(|(_, inner)| sort_recursively(inner));
     }
 }
 
@@ -232,13 +233,13 @@ fn sort_keys(map: &mut Map) {
     }
 }
 
-fn sort_all(value: &mut Value) {
+fn sort_recursively(value: &mut Value) {
     match value {
         Value::Map(map) => {
             sort_keys(map);
-            map.values_mut().for_each(sort_all);
+            map.values_mut().for_each(sort_recursively);
         }
-        Value::List(items) => items.iter_mut().for_each(sort_all),
+        Value::List(items) => items.iter_mut().for_each(sort_recursively),
         _ => {}
     }
 }

@@ -64,14 +64,14 @@ impl Rule {
             optional_old,
         };
         let expression = match Expression::compile(&said.rule, &variables) {
-            Ok(expression) if !matches!(expression.result(), Type::Bool) => {
+            Ok(expression) if !matches!(expression.result_type(), Type::Bool) => {
                 Err("cel expression must evaluate to a bool".to_owned())
             }
             compiled => compiled.map_err(|why| why.to_string()),
         };
         let wanted = expression.is_ok() && !said.message_expression.is_empty();
         let message = wanted.then(|| match Expression::compile(&said.message_expression, &variables) {
-            Ok(expression) if !matches!(expression.result(), Type::Str) => {
+            Ok(expression) if !matches!(expression.result_type(), Type::Str) => {
                 Err("messageExpression must evaluate to a string".to_owned())
             }
             Ok(expression) => Ok(expression),
@@ -83,7 +83,7 @@ impl Rule {
 
     /// Whether the rule reads `oldSelf`.
     pub fn is_transition(&self) -> bool {
-        self.expression.as_ref().is_ok_and(|expression| expression.uses(1))
+        self.expression.as_ref().is_ok_and(|expression| expression.uses_variable(1))
     }
 
     /// The rule's name in errors: its message, or else its expression.
@@ -131,7 +131,7 @@ impl Rules {
         let properties = schema.get("properties").and_then(Value::as_map).into_iter().flatten();
         let properties = properties.filter_map(|(name, inner)| {
             // Rules on a field without a CEL type are skipped.
-            let field = decl.json_field(name).filter(|field| field.decl.is_known())?;
+            let field = decl.json_field(name).filter(|field| field.decl.has_known_type())?;
             Some((name.clone(), Self::build_node(inner, &field.decl)?))
         });
         let rules = schema.get("x-kubernetes-validations").and_then(Value::as_list).unwrap_or_default();
@@ -146,7 +146,7 @@ impl Rules {
     }
 
     /// Appends rule violations to the schema's errors. The rules are skipped if those include structural errors.
-    pub fn check_all(&self, value: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
+    pub fn append_violations(&self, value: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
         let blocks = |reason| {
             matches!(
                 reason,
@@ -182,18 +182,18 @@ fn has_rules(schema: &Value) -> bool {
 }
 
 /// A new value, its old value, and their CEL type.
-type Pair<'a> = (&'a Value, &'a Value, &'a Decl);
+type CorrelatedValues<'a> = (&'a Value, &'a Value, &'a Decl);
 
 /// Pairs a value with its old state, to find out whether an update changed it.
 #[derive(Clone, Copy)]
 struct Correlation<'a> {
-    current: Option<Pair<'a>>,
+    current: Option<CorrelatedValues<'a>>,
     /// The nearest ancestor whose old value is known.
-    parent: Option<Pair<'a>>,
+    parent: Option<CorrelatedValues<'a>>,
 }
 
 impl<'a> Correlation<'a> {
-    fn descend(self, current: Option<Pair<'a>>) -> Self {
+    fn descend(self, current: Option<CorrelatedValues<'a>>) -> Self {
         if self.current.is_none() { self } else { Correlation { current, parent: self.current } }
     }
 
@@ -209,7 +209,7 @@ fn equals_old(value: &Value, old: &Value, decl: &Decl) -> bool {
     match (value, old) {
         (Value::Map(a), Value::Map(b)) => {
             a.len() == b.len()
-                && a.iter().all(|(key, value)| match (b.get(key), child(decl, key)) {
+                && a.iter().all(|(key, value)| match (b.get(key), child_decl(decl, key)) {
                     (Some(old), Some(decl)) => equals_old(value, old, decl),
                     _ => false,
                 })
@@ -226,7 +226,7 @@ fn equals_old(value: &Value, old: &Value, decl: &Decl) -> bool {
     }
 }
 
-fn child<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
+fn child_decl<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
     match &decl.kind {
         Kind::Map(values) => Some(values),
         _ => decl.json_field(name).map(|field| &*field.decl),
@@ -288,7 +288,7 @@ impl Evaluation {
             Value::Map(map) => {
                 for (name, value) in map {
                     let old = old.and_then(|old| old.get(name));
-                    let below = old.zip(child(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
+                    let below = old.zip(child_decl(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
                     // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
                     let typical = same.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
                     let same = if typical { Correlation { current: None, parent: None } } else { same.descend(below) };
@@ -332,8 +332,8 @@ impl Evaluation {
                 continue;
             }
             let variables = || -> knarr_cel::Result<Vec<Val<'a>>> {
-                let value = Val::read(value, &rules.decl)?;
-                let old = old.map(|old| Val::read(old, &rules.decl)).transpose()?;
+                let value = Val::from_typed_json(value, &rules.decl)?;
+                let old = old.map(|old| Val::from_typed_json(old, &rules.decl)).transpose()?;
                 let old =
                     if rule.texts.optional_old { Val::Optional(old.map(Arc::new)) } else { old.unwrap_or(Val::Null) };
                 Ok(vec![value, old])

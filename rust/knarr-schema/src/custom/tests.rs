@@ -62,9 +62,9 @@ fn records_follow_their_schema() {
     let (old, new) = (custom(schema(), "v1", true), custom(changed, "v1", true));
     let fields = || value!({"metadata": {"name": "a"}, "spec": {"size": 1}}).as_map().expect("a map").clone();
     assert!(old.can_serve_unchanged(old.schema_tag()) && !new.can_serve_unchanged(old.schema_tag()));
-    let read = Value::Map(new.read(old.schema_tag(), fields()));
+    let read = Value::Map(new.convert_record(old.schema_tag(), fields()));
     assert_eq!(read.get("spec"), Some(&value!({"added": "x", "size": 1})));
-    assert_eq!(new.read(new.schema_tag(), fields()), fields());
+    assert_eq!(new.convert_record(new.schema_tag(), fields()), fields());
 }
 
 #[test]
@@ -72,14 +72,14 @@ fn versions_are_linked() {
     let mut narrow = schema();
     narrow["properties"]["spec"]["properties"].as_object_mut().expect("an object").remove("size");
     let (mut one, mut two) = (custom(schema(), "v1", false), custom(narrow, "v2", true));
-    assert_eq!(Custom::link(&mut [&mut one, &mut two]).expect("one is stored"), [true, true]);
+    assert_eq!(Custom::link_versions(&mut [&mut one, &mut two]).expect("one is stored"), [true, true]);
     let object = value!({"metadata": {}, "spec": {"size": 1, "tags": {"a": "b"}}});
     assert_eq!(one.to_stored(&object).get("spec"), Some(&value!({"tags": {"a": "b"}})));
     let stored = one.to_stored(&object).into_owned();
     assert!(!one.can_serve_unchanged(one.schema_tag()) && two.can_serve_unchanged(one.schema_tag()));
-    let read = Value::Map(one.read(one.schema_tag(), stored.as_map().expect("a map").clone()));
+    let read = Value::Map(one.convert_record(one.schema_tag(), stored.as_map().expect("a map").clone()));
     assert_eq!(read.get("spec"), Some(&value!({"tags": {"a": "b"}})), "defaults are those of the stored version");
-    assert!(Custom::link(&mut [&mut custom(schema(), "v1", false)]).is_err());
+    assert!(Custom::link_versions(&mut [&mut custom(schema(), "v1", false)]).is_err());
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_webhook_converts_between_versions() {
         Custom::build(&doc, name, &types(), (false, None)).expect("compiles")
     };
     let (mut one, mut two) = (version("v1", "address", true), version("v2", "host", false));
-    Custom::link(&mut [&mut one, &mut two]).expect("one is stored");
+    Custom::link_versions(&mut [&mut one, &mut two]).expect("one is stored");
     let form = one.schema_tag().clone();
     assert_eq!((one.conversion_source(&form), two.conversion_source(&form)), (None, Some("v1")));
     assert_eq!(

@@ -42,17 +42,17 @@ pub fn apply(
     let mut list =
         entries::decode(managed).map_err(|e| ApplyError::Internal(format!("failed to decode managed fields: {e}")))?;
     if list.is_empty() && old.as_map().is_some_and(|m| !m.is_empty()) {
-        let empty = schema.zero();
+        let empty = schema.zero_object();
         let before = Manager { name: "before-first-apply".into(), ..manager.clone() };
         take_ownership(schema, &empty, &old, &before.identity(false), &mut list, now);
         entries::cap_update_managers(&mut list);
     }
-    let errors = walk::check(types, schema.root_type(), config, false);
+    let errors = walk::schema_errors(types, schema.root_type(), config, false);
     if !errors.is_empty() {
         let text = if let [(path, why)] = errors.as_slice() {
-            join(path, why)
+            format_field_error(path, why)
         } else {
-            let lines: Vec<String> = errors.iter().map(|(p, w)| format!("  {}", join(p, w))).collect();
+            let lines: Vec<String> = errors.iter().map(|(p, w)| format!("  {}", format_field_error(p, w))).collect();
             format!("errors:\n{}", lines.join("\n"))
         };
         return Err(ApplyError::Internal(format!(
@@ -84,7 +84,7 @@ pub fn apply(
     Ok(merged)
 }
 
-fn join(path: &str, why: &str) -> String {
+fn format_field_error(path: &str, why: &str) -> String {
     if path.is_empty() { why.to_owned() } else { format!("{path}: {why}") }
 }
 
@@ -94,11 +94,11 @@ fn describe_object(config: &Value) -> String {
         text => text.to_owned(),
     };
     let (namespace, name) = (or_unknown(&["metadata", "namespace"]), or_unknown(&["metadata", "name"]));
-    format!("{namespace}/{name}; {}", gvk(config.str_at(&["apiVersion"]), config.str_at(&["kind"])))
+    format!("{namespace}/{name}; {}", format_gvk(config.str_at(&["apiVersion"]), config.str_at(&["kind"])))
 }
 
 /// Go's form of a group, version and kind: `apps/v1, Kind=Deployment`, `/v1, Kind=Pod`.
-fn gvk(api_version: &str, kind: &str) -> String {
+fn format_gvk(api_version: &str, kind: &str) -> String {
     let slash = if api_version.contains('/') { "" } else { "/" };
     format!("{slash}{api_version}, Kind={kind}")
 }
@@ -106,7 +106,7 @@ fn gvk(api_version: &str, kind: &str) -> String {
 fn check_kind(schema: Schema<'_>, config: &Value, manager: &Manager) -> Result<(), ApplyError> {
     let (api_version, kind) = (config.str_at(&["apiVersion"]), config.str_at(&["kind"]));
     if api_version != manager.api_version || kind != schema.kind() {
-        return Err(ApplyError::BadRequest(format!("invalid object type: {}", gvk(api_version, kind))));
+        return Err(ApplyError::BadRequest(format!("invalid object type: {}", format_gvk(api_version, kind))));
     }
     Ok(())
 }
@@ -144,7 +144,7 @@ impl Applier<'_> {
         let merged = walk::merge(types, place, Some(self.old), Some(self.config)).unwrap_or_default();
         let reach = self.schema.writable_fields(&self.who.subresource);
         let set = reach.filter(walk::paths_of(types, place, self.config));
-        let parse = |entry: &Value| entries::set_of(entry).map_err(ApplyFailure::Broken);
+        let parse = |entry: &Value| entries::parse_field_set(entry).map_err(ApplyFailure::Broken);
         let mut last = None;
         let mut sets: Vec<(Identity, Set)> = Vec::with_capacity(list.len() + 1);
         for entry in &list {
@@ -186,12 +186,12 @@ impl Applier<'_> {
             {
                 return true;
             }
-            let Ok(have) = entries::set_of(entry) else { return false };
+            let Ok(have) = entries::parse_field_set(entry) else { return false };
             let kept = have.difference(taken).difference(removed);
             entries::set_fields(entry, &kept);
             !kept.is_empty()
         });
-        let set = set.difference(&reset::STRIPPED);
+        let set = set.difference(&reset::SERVER_MANAGED_FIELDS);
         // As in Kubernetes, an apply that changes nothing sets no time. A new manager of the object then has none.
         let changed = merged != *self.old;
         let position = list.iter().position(|e| self.who.matches(e));
@@ -210,7 +210,7 @@ impl Applier<'_> {
                     entries::set_time(entry, self.now);
                 }
             }
-            (false, None) => list.push(self.who.entry(changed.then_some(self.now), set.to_value())),
+            (false, None) => list.push(self.who.new_entry(changed.then_some(self.now), set.to_value())),
         }
         entries::sort(&mut list);
         Ok((merged, list))
@@ -293,7 +293,8 @@ fn allowed_by_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) 
     let (types, place) = (schema.types, schema.root_type());
     let text = live.path(&["metadata", "annotations", LAST_APPLIED])?.as_str()?;
     let last = json::parse(text.as_bytes()).ok()?.value;
-    let fits = last.str_at(&["apiVersion"]) == api_version && walk::check(types, place, &last, false).is_empty();
+    let fits =
+        last.str_at(&["apiVersion"]) == api_version && walk::schema_errors(types, place, &last, false).is_empty();
     if !fits {
         return None;
     }

@@ -75,7 +75,7 @@ impl Identity {
     }
 
     /// A new entry, with its fields in the order of the type.
-    pub fn entry(&self, time: Option<WallTime>, fields: Value) -> Value {
+    pub fn new_entry(&self, time: Option<WallTime>, fields: Value) -> Value {
         let mut map = Map::with_capacity(7);
         map.insert("manager", self.manager.clone());
         map.insert("operation", self.operation());
@@ -98,7 +98,7 @@ pub(super) fn fields(entry: &Value) -> &Value {
     entry.get("fieldsV1").unwrap_or(&NO_FIELDS)
 }
 
-pub(super) fn set_of(entry: &Value) -> Result<Set, String> {
+pub(super) fn parse_field_set(entry: &Value) -> Result<Set, String> {
     Set::from_value(fields(entry))
 }
 
@@ -116,7 +116,7 @@ pub(super) fn set_time(entry: &mut Value, now: WallTime) {
         return;
     }
     let fields = entry.get("fieldsV1").cloned().unwrap_or_default();
-    *entry = Identity::of(entry).entry(Some(now), fields);
+    *entry = Identity::of(entry).new_entry(Some(now), fields);
 }
 
 /// Validates entries from a client and brings them into canonical form. Errors are those of DecodeManagedFields.
@@ -139,7 +139,8 @@ pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
                 return Err(format!("invalid fieldsType {} in managed fields entry {i}", crate::error::quote(other)));
             }
         }
-        let set = set_of(entry).map_err(|e| format!("error decoding versioned set: error decoding set: {e}"))?;
+        let set =
+            parse_field_set(entry).map_err(|e| format!("error decoding versioned set: error decoding set: {e}"))?;
         let mut entry = entry.clone();
         set_fields(&mut entry, &set);
         let place = *places.entry(identities[i].key()).or_insert(out.len());
@@ -210,15 +211,19 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
                 subresource: Str::default(),
             };
             let older = take(&who).or_else(|| take(first));
-            Bucket { set: older.as_ref().map(set_of).and_then(Result::ok).unwrap_or_default(), who, time: None }
+            Bucket {
+                set: older.as_ref().map(parse_field_set).and_then(Result::ok).unwrap_or_default(),
+                who,
+                time: None,
+            }
         });
         let Some(this) = take(who) else { continue };
-        bucket.set = std::mem::take(&mut bucket.set).union(&set_of(&this).unwrap_or_default());
+        bucket.set = std::mem::take(&mut bucket.set).union(&parse_field_set(&this).unwrap_or_default());
         bucket.time = this.get("time").cloned();
         length -= 1;
     }
     list.extend(slots.into_iter().flatten());
-    list.extend(buckets.into_values().map(Bucket::entry));
+    list.extend(buckets.into_values().map(Bucket::into_entry));
 }
 
 /// The oldest updates of one version, merged.
@@ -229,8 +234,8 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn entry(self) -> Value {
-        let mut entry = self.who.entry(None, self.set.to_value());
+    fn into_entry(self) -> Value {
+        let mut entry = self.who.new_entry(None, self.set.to_value());
         if let (Some(map), Some(when)) = (entry.as_map_mut(), self.time) {
             let fields = map.remove("fieldsV1").unwrap_or_default();
             let kind = map.remove("fieldsType").unwrap_or_default();

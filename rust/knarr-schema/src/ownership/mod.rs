@@ -103,7 +103,7 @@ pub fn update(schema: Schema<'_>, live: Option<&Value>, new: Value, manager: &Ma
     let known = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
     // A new object is compared with Go's zero object, which already contains structs. Therefore nobody owns `spec`
     // itself.
-    let empty = if live.is_none() { schema.zero() } else { Value::Null };
+    let empty = if live.is_none() { schema.zero_object() } else { Value::Null };
     let old = live.unwrap_or(&empty);
     let mut list = starting_entries(given, known, !manager.subresource.is_empty());
     // Tracking starts at creation. An object without owners is not tracked until somebody applies it.
@@ -123,7 +123,7 @@ fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, 
     let mut changes = Changes::new(schema, &who.api_version, &who.subresource, old, new);
     let alone = list.is_empty();
     let mut taken_set = if alone { std::mem::take(&mut changes.own.taken) } else { changes.own.taken.clone() };
-    taken_set.subtract(&reset::STRIPPED);
+    taken_set.subtract(&reset::SERVER_MANAGED_FIELDS);
     list.retain_mut(|entry| {
         let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
         let raw = entries::fields(entry);
@@ -134,7 +134,7 @@ fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, 
         if !own && !taken.intersects(raw) && !removed.intersects(raw) {
             return true;
         }
-        let Ok(set) = entries::set_of(entry) else { return false };
+        let Ok(set) = entries::parse_field_set(entry) else { return false };
         let kept =
             if own { set.difference(removed).union(&taken_set) } else { set.difference(taken).difference(removed) };
         entries::set_fields(entry, &kept);
@@ -148,7 +148,7 @@ fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, 
     match (list.iter_mut().find(|e| who.matches(e)), time) {
         (Some(entry), Some(now)) => entries::set_time(entry, now),
         (Some(_), None) => {}
-        (None, time) => list.push(who.entry(time, taken_set.to_value())),
+        (None, time) => list.push(who.new_entry(time, taken_set.to_value())),
     }
 }
 
@@ -158,8 +158,8 @@ fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Differ
     if old.path(MANAGED_FIELDS) != new.path(MANAGED_FIELDS) {
         let mut managed = Set::default();
         managed.insert(&MANAGED_FIELDS.iter().map(|p| set::Element::field(p)).collect::<Vec<_>>());
-        diff.removed = diff.removed.without(&managed);
-        diff.taken = diff.taken.without(&managed);
+        diff.removed = diff.removed.without_subtrees(&managed);
+        diff.taken = diff.taken.without_subtrees(&managed);
     }
     diff
 }

@@ -10,7 +10,7 @@ use knarr_value::Type;
 
 use super::set::{Element, Set};
 
-fn set(paths: &[&[&str]]) -> Set {
+fn set_from_paths(paths: &[&[&str]]) -> Set {
     let mut out = Set::default();
     for path in paths {
         let path: Vec<Element> = path.iter().map(|p| Element::field(p)).collect();
@@ -20,8 +20,8 @@ fn set(paths: &[&[&str]]) -> Set {
 }
 
 /// Server-managed fields, which no manager can own.
-pub(super) static STRIPPED: LazyLock<Set> = LazyLock::new(|| {
-    set(&[
+pub(super) static SERVER_MANAGED_FIELDS: LazyLock<Set> = LazyLock::new(|| {
+    set_from_paths(&[
         &["apiVersion"],
         &["kind"],
         &["metadata"],
@@ -48,14 +48,14 @@ impl WritableFields {
     pub fn filter(&self, paths: Set) -> Set {
         match self {
             WritableFields::All => paths,
-            WritableFields::AllBut(reset) => paths.without(reset),
+            WritableFields::AllBut(reset) => paths.without_subtrees(reset),
             WritableFields::Only(kept) => paths.restrict_to(kept),
         }
     }
 }
 
 macro_rules! sets {
-    ($($name:ident: $paths:expr;)*) => { $(static $name: LazyLock<Set> = LazyLock::new(|| set($paths));)* };
+    ($($name:ident: $paths:expr;)*) => { $(static $name: LazyLock<Set> = LazyLock::new(|| set_from_paths($paths));)* };
 }
 
 sets! {

@@ -79,11 +79,11 @@ impl Element {
             Element::Key(fields) => {
                 let map: Map = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
                 out.push_str("k:");
-                out.push_str(&text(&Value::Map(map)));
+                out.push_str(&to_json_string(&Value::Map(map)));
             }
             Element::Value(value) => {
                 out.push_str("v:");
-                out.push_str(&text(value));
+                out.push_str(&to_json_string(value));
             }
             Element::Index(i) => {
                 out.push_str("i:");
@@ -129,7 +129,7 @@ impl Element {
     }
 }
 
-fn text(value: &Value) -> String {
+fn to_json_string(value: &Value) -> String {
     String::from_utf8_lossy(&json::to_vec(value)).into_owned()
 }
 
@@ -137,7 +137,7 @@ fn format_value(value: &Value) -> String {
     match value {
         Value::Str(s) => crate::error::quote(s),
         Value::Null => "null".into(),
-        other => text(other),
+        other => to_json_string(other),
     }
 }
 
@@ -173,7 +173,7 @@ fn compare_values(a: &Value, b: &Value) -> Ordering {
             let by = x.iter().zip(y).map(|(x, y)| compare_values(x, y)).find(|o| *o != Ordering::Equal);
             by.unwrap_or_else(|| x.len().cmp(&y.len()))
         }
-        (Value::Map(_), Value::Map(_)) => text(a).cmp(&text(b)),
+        (Value::Map(_), Value::Map(_)) => to_json_string(a).cmp(&to_json_string(b)),
         _ => rank(a).cmp(&rank(b)),
     }
 }
@@ -198,14 +198,14 @@ impl Set {
         self.0.get(element)
     }
 
-    pub(super) fn slot(&mut self, element: &Element) -> &mut Node {
+    pub(super) fn get_or_insert(&mut self, element: &Element) -> &mut Node {
         self.0.entry(element.clone()).or_default()
     }
 
     /// Inserts one path. The empty path is the object itself and never a member.
     pub fn insert(&mut self, path: &[Element]) {
         let Some((first, rest)) = path.split_first() else { return };
-        let node = self.slot(first);
+        let node = self.get_or_insert(first);
         if rest.is_empty() { node.member = true } else { node.below.insert(rest) }
     }
 
@@ -221,7 +221,7 @@ impl Set {
 
     fn add(&mut self, other: &Set) {
         for (element, node) in &other.0 {
-            let slot = self.slot(element);
+            let slot = self.get_or_insert(element);
             slot.member |= node.member;
             slot.below.add(&node.below);
         }
@@ -255,7 +255,7 @@ impl Set {
     }
 
     /// Removes the members of `other` and everything below them.
-    pub fn without(mut self, other: &Set) -> Set {
+    pub fn without_subtrees(mut self, other: &Set) -> Set {
         self.remove_subtrees(other);
         self
     }

@@ -55,7 +55,7 @@ impl<'a> Fields<'a> {
             Fields::None => None,
             Fields::Type(ty) => {
                 let field = ty.field(key)?;
-                field.default.clone().or_else(|| (field.always && !field.pointer).then(|| types.zero(field)))
+                field.default.clone().or_else(|| (field.always && !field.pointer).then(|| types.zero_value(field)))
             }
             Fields::Node(node, _) => node.property(key)?.default.clone(),
         }
@@ -84,7 +84,7 @@ pub(super) enum Relation<'a> {
 
 impl<'a> TypeRef<'a> {
     /// Resolves the type. Without a schema, it is deduced from the value.
-    pub fn atom(self, types: &'a TypeTable, value: Option<&Value>) -> Atom<'a> {
+    pub fn resolve(self, types: &'a TypeTable, value: Option<&Value>) -> Atom<'a> {
         match self {
             TypeRef::Field(field) => match &field.shape {
                 Shape::List(inner) => {
@@ -99,7 +99,7 @@ impl<'a> TypeRef<'a> {
                     Atom::Map { atomic: field.map_atomic, fields: Fields::None, values: TypeRef::Shape(inner) }
                 }
                 Shape::Struct(id) => resolve_type(types, *id, field.map_atomic),
-                other => TypeRef::Shape(other).atom(types, value),
+                other => TypeRef::Shape(other).resolve(types, value),
             },
             TypeRef::Type(id) => resolve_type(types, id, false),
             TypeRef::Shape(shape) => match shape {
@@ -110,7 +110,7 @@ impl<'a> TypeRef<'a> {
                 Shape::Struct(id) => resolve_type(types, *id, false),
                 Shape::List(inner) => Atom::List { relation: Relation::Atomic, element: TypeRef::Shape(inner) },
                 Shape::Map(inner) => Atom::Map { atomic: false, fields: Fields::None, values: TypeRef::Shape(inner) },
-                _ => TypeRef::Deduced.atom(types, value),
+                _ => TypeRef::Deduced.resolve(types, value),
             },
             TypeRef::Node(node, meta) => resolve_node(node, meta, value),
             TypeRef::Deduced => match value {
@@ -217,7 +217,7 @@ pub(super) fn item_element(
             for key in keys {
                 if let Some(have) = map.get(key) {
                     fields.push((key.clone(), have.clone()));
-                } else if let Atom::Map { fields: declared, .. } = element.atom(types, None)
+                } else if let Atom::Map { fields: declared, .. } = element.resolve(types, None)
                     && let Some(default) = declared.key_default(types, key)
                 {
                     fields.push((key.clone(), default));

@@ -262,7 +262,8 @@ fn deployment() -> Value {
 #[test]
 fn fields_v1_is_canonical() {
     let object = deployment();
-    let set = walk::paths_of(&TYPES, TypeRef::Type(type_of(&object)), &object).difference(&reset::STRIPPED);
+    let set =
+        walk::paths_of(&TYPES, TypeRef::Type(type_of(&object)), &object).difference(&reset::SERVER_MANAGED_FIELDS);
     let text = String::from_utf8(json::to_vec(&set.to_value())).expect("UTF-8");
     assert_eq!(
         text,

@@ -49,7 +49,7 @@ impl<'a> Schema<'a> {
     pub(super) fn root_type(&self) -> TypeRef<'a> {
         match self.root {
             Root::Type(id) => TypeRef::Type(id),
-            Root::Custom(custom, _) => TypeRef::Node(custom.root(), custom.meta()),
+            Root::Custom(custom, _) => TypeRef::Node(custom.root(), custom.metadata_type()),
         }
     }
 
@@ -62,7 +62,7 @@ impl<'a> Schema<'a> {
     }
 
     /// The empty object that a new object is compared with.
-    pub(super) fn zero(&self) -> Value {
+    pub(super) fn zero_object(&self) -> Value {
         Value::Map(match self.root {
             Root::Type(id) => self.types.zero_struct(id),
             Root::Custom(..) => Map::new(),

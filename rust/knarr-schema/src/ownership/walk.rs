@@ -13,12 +13,12 @@ use super::shape::{Atom, Fields, Relation, Scalar, TypeRef, entry_type, item_ele
 /// All paths in `value`: leaves, list items, map entries and empty structs.
 pub(super) fn paths_of(types: &TypeTable, place: TypeRef<'_>, value: &Value) -> Set {
     let mut set = Set::default();
-    collect(types, place, value, &mut Vec::new(), &mut set);
+    collect_paths(types, place, value, &mut Vec::new(), &mut set);
     set
 }
 
-fn collect(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
-    match place.atom(types, Some(value)) {
+fn collect_paths(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
+    match place.resolve(types, Some(value)) {
         Atom::Scalar(_) | Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => {
             set.insert(path)
         }
@@ -28,7 +28,7 @@ fn collect(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<
                 path.push(pe);
                 // If an item occurs twice, only the item as a whole is owned.
                 if let [only] = places[..] {
-                    collect(types, element, &items[only], path, set);
+                    collect_paths(types, element, &items[only], path, set);
                 }
                 set.insert(path);
                 path.pop();
@@ -39,7 +39,7 @@ fn collect(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<
             for (key, value) in map {
                 let Some(place) = entry_type(fields, values, key) else { continue };
                 path.push(Element::Field(key.clone()));
-                collect(types, place, value, path, set);
+                collect_paths(types, place, value, path, set);
                 if !fields.contains(key) || value.is_null() || value.as_map().is_some_and(Map::is_empty) {
                     set.insert(path);
                 }
@@ -95,7 +95,9 @@ impl<'a> Comparison<'a> {
             return;
         }
         let leaf = match (old, new) {
-            (Some(a), Some(b)) if place.is_deduced() && kind(a) != kind(b) && !a.is_null() && !b.is_null() => {
+            (Some(a), Some(b))
+                if place.is_deduced() && container_kind(a) != container_kind(b) && !a.is_null() && !b.is_null() =>
+            {
                 let first = self.compare_atom(place, a, Some(a), Some(b));
                 let second = self.compare_atom(place, b, Some(a), Some(b));
                 first && second
@@ -119,7 +121,7 @@ impl<'a> Comparison<'a> {
         let empty_map = |v: Option<&Value>| v.and_then(Value::as_map).is_none_or(Map::is_empty);
         // Two empty lists or maps are one leaf, so that empty and null remain different.
         let (empty_lists, empty_maps) = (empty_list(old) && empty_list(new), empty_map(old) && empty_map(new));
-        match place.atom(self.types, Some(by)) {
+        match place.resolve(self.types, Some(by)) {
             Atom::List { relation: relation @ (Relation::Set | Relation::Keys(_)), element } if !empty_lists => {
                 let lists = (
                     old.and_then(Value::as_list).unwrap_or_default(),
@@ -202,7 +204,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-fn kind(value: &Value) -> u8 {
+fn container_kind(value: &Value) -> u8 {
     match value {
         Value::List(_) => 1,
         Value::Map(_) => 2,
@@ -220,7 +222,7 @@ pub(super) fn merge(types: &TypeTable, place: TypeRef<'_>, old: Option<&Value>, 
         (None, Some(b)) => b,
     };
     let leaf = || new.or(old).cloned();
-    match place.atom(types, Some(by)) {
+    match place.resolve(types, Some(by)) {
         Atom::List { relation, element } if !matches!(relation, Relation::Atomic) => {
             let (l, r) =
                 (old.and_then(Value::as_list).unwrap_or_default(), new.and_then(Value::as_list).unwrap_or_default());
@@ -313,7 +315,7 @@ fn merge_lists(
 
 /// Returns `value` without the paths in `gone`, or None if nothing remains.
 pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
-    match place.atom(types, Some(value)) {
+    match place.resolve(types, Some(value)) {
         Atom::Scalar(_) => Some(value.clone()),
         Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => None,
         Atom::List { relation, element } => {
@@ -363,7 +365,7 @@ fn empty_value(place: TypeRef<'_>, value: &Value) -> Value {
 
 /// Adds each declared field with members below it to the set, so that removing the last one also removes the field.
 pub(super) fn with_named_fields(types: &TypeTable, place: TypeRef<'_>, set: &Set) -> Set {
-    let atom = place.atom(types, None);
+    let atom = place.resolve(types, None);
     let nodes = set.0.iter().map(|(pe, node)| {
         let mut node = node.clone();
         if !node.below.0.is_empty() {
@@ -383,7 +385,12 @@ pub(super) fn with_named_fields(types: &TypeTable, place: TypeRef<'_>, set: &Set
 }
 
 /// Checks whether `value` fits the schema; returns the errors of an applied configuration.
-pub(super) fn check(types: &TypeTable, place: TypeRef<'_>, value: &Value, duplicates: bool) -> Vec<(String, String)> {
+pub(super) fn schema_errors(
+    types: &TypeTable,
+    place: TypeRef<'_>,
+    value: &Value,
+    duplicates: bool,
+) -> Vec<(String, String)> {
     let mut errors = Errors::default();
     validate(types, place, value, duplicates, &mut Vec::new(), &mut errors);
     errors.found
@@ -418,18 +425,18 @@ fn validate(
         return;
     }
     let mut say = |text: String| errors.add(path, text);
-    let go = crate::patch::go_text;
-    match place.atom(types, Some(value)) {
+    let go = crate::patch::format_go_value;
+    match place.resolve(types, Some(value)) {
         Atom::Scalar(scalar) => {
             let number = matches!(value, Value::Int(_) | Value::Float(_));
             match scalar {
                 Scalar::Number if !number => {
-                    say(format!("expected numeric (int or float), got {}", crate::patch::go_name(value)));
+                    say(format!("expected numeric (int or float), got {}", crate::patch::go_type_name(value)));
                 }
                 Scalar::Text if value.as_str().is_none() => {
                     say(format!(
                         "expected string, got &value.valueUnstructured{{Value:{}}}",
-                        crate::patch::go_syntax(value)
+                        crate::patch::format_go_syntax(value)
                     ));
                 }
                 Scalar::Boolean if value.as_bool().is_none() => {

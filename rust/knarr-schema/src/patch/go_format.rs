@@ -3,7 +3,7 @@
 use knarr_value::{Map, Value};
 
 /// The name of the decoded type in Go's reflection.
-pub(crate) fn go_name(value: &Value) -> &'static str {
+pub(crate) fn go_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "%!s(<nil>)",
         Value::Bool(_) => "bool",
@@ -16,12 +16,12 @@ pub(crate) fn go_name(value: &Value) -> &'static str {
 }
 
 /// Formats a value like Go's `%v`, with maps sorted by key.
-pub fn go_text(value: &Value) -> String {
+pub fn format_go_value(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".into(),
         Value::Str(s) => s.to_string(),
-        Value::List(items) => go_list(items),
-        Value::Map(map) => go_map(map),
+        Value::List(items) => format_go_list(items),
+        Value::Map(map) => format_go_map(map),
         Value::Bool(b) => b.to_string(),
         Value::Int(i) => i.to_string(),
         Value::Float(f) => f.to_string(),
@@ -29,31 +29,31 @@ pub fn go_text(value: &Value) -> String {
 }
 
 /// Formats a value like Go's `%#v`.
-pub(crate) fn go_syntax(value: &Value) -> String {
+pub(crate) fn format_go_syntax(value: &Value) -> String {
     match value {
         Value::Null => "interface {}(nil)".into(),
         Value::Str(s) => crate::error::quote(s),
         Value::List(items) => {
-            format!("[]interface {{}}{{{}}}", items.iter().map(go_syntax).collect::<Vec<_>>().join(", "))
+            format!("[]interface {{}}{{{}}}", items.iter().map(format_go_syntax).collect::<Vec<_>>().join(", "))
         }
         Value::Map(map) => {
             let mut entries: Vec<_> = map.iter().collect();
             entries.sort_by(|a, b| a.0.cmp(b.0));
             let entry = |(key, value): (&knarr_value::Str, &Value)| {
-                format!("{}:{}", crate::error::quote(key), go_syntax(value))
+                format!("{}:{}", crate::error::quote(key), format_go_syntax(value))
             };
             format!("map[string]interface {{}}{{{}}}", entries.into_iter().map(entry).collect::<Vec<_>>().join(", "))
         }
-        scalar => go_text(scalar),
+        scalar => format_go_value(scalar),
     }
 }
 
-pub(super) fn go_list(items: &[Value]) -> String {
-    format!("[{}]", items.iter().map(go_text).collect::<Vec<_>>().join(" "))
+pub(super) fn format_go_list(items: &[Value]) -> String {
+    format!("[{}]", items.iter().map(format_go_value).collect::<Vec<_>>().join(" "))
 }
 
-pub(super) fn go_map(map: &Map) -> String {
+pub(super) fn format_go_map(map: &Map) -> String {
     let mut entries: Vec<_> = map.iter().collect();
     entries.sort_by(|a, b| a.0.cmp(b.0));
-    format!("map[{}]", entries.iter().map(|(k, v)| format!("{k}:{}", go_text(v))).collect::<Vec<_>>().join(" "))
+    format!("map[{}]", entries.iter().map(|(k, v)| format!("{k}:{}", format_go_value(v))).collect::<Vec<_>>().join(" "))
 }

@@ -23,7 +23,7 @@ pub fn json_patch(doc: Value, patch: &Value) -> Result<Value, PatchError> {
     let mut copied = 0usize;
     for op in ops {
         knarr_cel::interrupt::check();
-        apply(&mut doc, op, &mut copied).map_err(PatchError::Unprocessable)?;
+        apply_operation(&mut doc, op, &mut copied).map_err(PatchError::Unprocessable)?;
     }
     Ok(doc)
 }
@@ -80,7 +80,7 @@ fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), OperationError> {
+fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), OperationError> {
     let text = |name: &str| op.get(name).and_then(Value::as_str);
     let path = text("path");
     let kind = text("op").unwrap_or("unknown");
@@ -145,7 +145,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Operatio
             let from = need_from()?;
             let missing = || format!("copy operation does not apply: doc is missing from path: {from}: {MISSING}");
             let (parent, key) = find_parent(doc, from).ok_or_else(missing)?;
-            let taken = get(parent, &key).map_err(|e| format!("error in copy for from: '{from}': {e}"))?.cloned();
+            let taken = get_child(parent, &key).map_err(|e| format!("error in copy for from: '{from}': {e}"))?.cloned();
             let path = need_path_short()?;
             let missing =
                 || format!("copy operation does not apply: doc is missing destination path: {path}: {MISSING}");
@@ -171,7 +171,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Operatio
             }
             let missing = || format!("test operation does not apply: is missing path: {path}: {MISSING}");
             let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
-            let have = get(parent, &key).map_err(|e| format!("error in test for path: '{path}': {e}"))?;
+            let have = get_child(parent, &key).map_err(|e| format!("error in test for path: '{path}': {e}"))?;
             if have.unwrap_or(&Value::Null) == want { Ok(()) } else { failed() }
         }
         other => Err(format!("Unexpected kind: {other}")),
@@ -243,7 +243,7 @@ fn existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
     Ok(if index < 0 { index + len } else { index } as usize)
 }
 
-fn get<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, OperationError> {
+fn get_child<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, OperationError> {
     match parent {
         Value::List(items) => existing_index(items.len(), key).map(|i| items.get(i)),
         other => Ok(other.get(key)),

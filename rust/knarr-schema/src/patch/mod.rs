@@ -18,8 +18,8 @@ mod tests;
 use std::borrow::Cow;
 use std::fmt;
 
-pub use go_format::go_text;
-pub(crate) use go_format::{go_name, go_syntax};
+pub use go_format::format_go_value;
+pub(crate) use go_format::{format_go_syntax, go_type_name};
 pub use json::{json_patch, json_patch_ops};
 pub use merge::{merge_patch, merge_patch_checked};
 pub use strategic::strategic;

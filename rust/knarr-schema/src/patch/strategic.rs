@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_value::{Field, Map, Shape, Str, Type, TypeId, TypeTable, Value, json};
 
 use super::PatchError;
-use super::go_format::{go_list, go_map, go_name, go_text};
+use super::go_format::{format_go_list, format_go_map, format_go_value, go_type_name};
 use super::merge::remove_nulled;
 
 const DIRECTIVE: &str = "$patch";
@@ -73,7 +73,7 @@ enum Position<'a> {
 }
 
 impl<'a> SchemaCursor<'a> {
-    fn of(self, shape: &'a Shape) -> SchemaCursor<'a> {
+    fn at_shape(self, shape: &'a Shape) -> SchemaCursor<'a> {
         let at = match shape {
             Shape::Struct(id) => Position::Struct(self.types.get(*id)),
             Shape::Map(values) => Position::Values(values),
@@ -102,12 +102,12 @@ impl<'a> SchemaCursor<'a> {
         }
     }
 
-    fn element(self, key: &str) -> PatchResult<(SchemaCursor<'a>, Option<&'a Field>)> {
+    fn list_element(self, key: &str) -> PatchResult<(SchemaCursor<'a>, Option<&'a Field>)> {
         let (shape, field) = self.child(key)?;
         match shape {
             Shape::List(inner) if matches!(**inner, Shape::List(_)) => internal_error("unexpected slice of slice"),
-            Shape::List(inner) => Ok((self.of(inner), field)),
-            Shape::Bytes => Ok((self.of(shape), field)),
+            Shape::List(inner) => Ok((self.at_shape(inner), field)),
+            Shape::Bytes => Ok((self.at_shape(shape), field)),
             _ => internal_error(format!("expected slice or array type, but got: {}", self.kind_name())),
         }
     }
@@ -128,11 +128,11 @@ impl<'a> SchemaCursor<'a> {
     }
 }
 
-fn replaces(field: Option<&Field>) -> bool {
+fn has_replace_strategy(field: Option<&Field>) -> bool {
     field.is_some_and(|f| f.patch == knarr_value::types::PatchStrategy::Replace)
 }
 
-fn merges(field: Option<&Field>) -> bool {
+fn has_merge_strategy(field: Option<&Field>) -> bool {
     field.is_some_and(|f| f.patch.merges())
 }
 
@@ -168,7 +168,7 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
             set_or_remove(&mut original, key, None, &mut removed);
             continue;
         }
-        let same_type = original.get(&key).is_some_and(|have| go_name(have) == go_name(&change));
+        let same_type = original.get(&key).is_some_and(|have| go_type_name(have) == go_type_name(&change));
         if !same_type {
             if !deletes {
                 let mut change = change;
@@ -181,15 +181,15 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
             Value::Map(change) => {
                 let (shape, field) = schema.child(&key)?;
                 let slot = original.entry(&key);
-                *slot = Value::Map(if replaces(field) {
+                *slot = Value::Map(if has_replace_strategy(field) {
                     change
                 } else {
                     let Value::Map(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
-                    merge_map(schema.of(shape), have, change)?
+                    merge_map(schema.at_shape(shape), have, change)?
                 });
             }
             Value::List(change) => {
-                let (element, field) = schema.element(&key)?;
+                let (element, field) = schema.list_element(&key)?;
                 let slot = original.entry(&key);
                 let Value::List(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
                 *slot = Value::List(merge_list_by(element, field, have, change, deletes)?);
@@ -206,9 +206,9 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
 fn bad_patch_type<T>(directive: &Value, map: &Map) -> PatchResult<T> {
     let shown = match directive {
         Value::Str(s) => s.to_string(),
-        other => format!("%!s({}={})", go_name(other), go_text(other)),
+        other => format!("%!s({}={})", go_type_name(other), format_go_value(other)),
     };
-    internal_error(format!("unknown patch type: {shown} in map: {}", go_map(map)))
+    internal_error(format!("unknown patch type: {shown} in map: {}", format_go_map(map)))
 }
 
 /// Sets a key, or makes it null and adds it to `removed`. Removing keys one by one would take quadratic time.
@@ -264,7 +264,7 @@ fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut M
     for directive in directives {
         let order = match patch.remove(&directive) {
             Some(Value::List(order)) => order,
-            other => return bad_arg(&other.unwrap_or_default()),
+            other => return not_a_list_error(&other.unwrap_or_default()),
         };
         let Some(key) = directive[SET_ORDER.len()..].strip_prefix('/') else {
             return Err(PatchError::BadRequest(BAD_ORDER_LIST.into()));
@@ -274,10 +274,10 @@ fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut M
         let as_list = |v: Option<Value>| match v {
             None => Ok(None),
             Some(Value::List(items)) => Ok(Some(items)),
-            Some(other) => bad_arg(&other),
+            Some(other) => not_a_list_error(&other),
         };
         let (have, change) = (as_list(have)?, as_list(change)?);
-        let (element, field) = schema.element(key)?;
+        let (element, field) = schema.list_element(key)?;
         let by = merge_key(field);
         check_order(change.as_deref().unwrap_or_default(), &order, by)?;
         let merged = match (&have, &change) {
@@ -288,7 +288,7 @@ fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut M
         };
         let server_order = have.unwrap_or_default();
         element_kind(&[&server_order, change.as_deref().unwrap_or_default()])?;
-        let (in_patch, server_only) = partition(merged, &order, by)?;
+        let (in_patch, server_only) = partition_by_presence(merged, &order, by)?;
         let both = restore_order(in_patch, server_only, &order, &server_order, by)?;
         original.insert(key, Value::List(both));
         patch.remove(key);
@@ -296,8 +296,8 @@ fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut M
     Ok(())
 }
 
-fn bad_arg<T>(actual: &Value) -> PatchResult<T> {
-    internal_error(format!("expected a []interface {{}}, but received a {}", go_name(actual)))
+fn not_a_list_error<T>(actual: &Value) -> PatchResult<T> {
+    internal_error(format!("expected a []interface {{}}, but received a {}", go_type_name(actual)))
 }
 
 /// Checks that the patch's items are in the order given by `$setElementOrder`.
@@ -319,8 +319,8 @@ fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> PatchResul
     if wanted.peek().is_some() {
         return internal_error(format!(
             "The order in patch list:\n{}\n doesn't match {SET_ORDER} list:\n{}\n",
-            go_list(patch),
-            go_list(order)
+            format_go_list(patch),
+            format_go_list(order)
         ));
     }
     Ok(())
@@ -328,11 +328,11 @@ fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> PatchResul
 
 fn merge_key_value<'v>(item: &'v Value, by: &str) -> PatchResult<&'v Value> {
     let Value::Map(map) = item else {
-        return internal_error(format!("expected a map[string]interface {{}}, but received a {}", go_name(item)));
+        return internal_error(format!("expected a map[string]interface {{}}, but received a {}", go_type_name(item)));
     };
     match map.get(by) {
         Some(value) => Ok(value),
-        None => internal_error(format!("map: {} does not contain declared merge key: {by}", go_map(map))),
+        None => internal_error(format!("map: {} does not contain declared merge key: {by}", format_go_map(map))),
     }
 }
 
@@ -343,7 +343,11 @@ fn merge_list_by(
     change: Vec<Value>,
     deletes: bool,
 ) -> PatchResult<Vec<Value>> {
-    if merges(field) || deletes { merge_list(schema, merge_key(field), have, change, deletes) } else { Ok(change) }
+    if has_merge_strategy(field) || deletes {
+        merge_list(schema, merge_key(field), have, change, deletes)
+    } else {
+        Ok(change)
+    }
 }
 
 fn merge_list(
@@ -359,12 +363,12 @@ fn merge_list(
     if element_kind(&[&original, &patch])? != "map[string]interface {}" {
         if deletes {
             let gone = ItemIndex::of(&patch, None);
-            return Ok(original.into_iter().filter(|v| gone.first(v, None).is_none()).collect());
+            return Ok(original.into_iter().filter(|v| gone.first_index_of(v, None).is_none()).collect());
         }
         // A duplicate is kept only once; its position is decided below.
         let mut seen = BTreeSet::new();
         let both = original.iter().chain(&patch).filter(|item| seen.insert(lookup_key(Some(item))));
-        let (in_patch, server_only) = partition(both.cloned().collect(), &patch, None)?;
+        let (in_patch, server_only) = partition_by_presence(both.cloned().collect(), &patch, None)?;
         return restore_order(in_patch, server_only, &patch, &original, None);
     }
     let Some(by) = by else {
@@ -393,7 +397,7 @@ fn merge_list(
             }
         }
     }
-    let (in_patch, server_only) = partition(merged, &patch, Some(by))?;
+    let (in_patch, server_only) = partition_by_presence(merged, &patch, Some(by))?;
     restore_order(in_patch, server_only, &patch, &original, Some(by))
 }
 
@@ -421,7 +425,7 @@ fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> P
 
 /// Encodes a value as a lookup key. Equal values get equal keys, and an absent value gets the empty key.
 fn lookup_key(value: Option<&Value>) -> Vec<u8> {
-    let mut out = value.map_or("", go_name).as_bytes().to_vec();
+    let mut out = value.map_or("", go_type_name).as_bytes().to_vec();
     match value {
         Some(Value::Map(map)) => {
             let mut map = map.clone();
@@ -459,7 +463,7 @@ impl ItemIndex {
     }
 
     /// The index of the first item with the same key as `item`.
-    fn first(&self, item: &Value, by: Option<&str>) -> Option<usize> {
+    fn first_index_of(&self, item: &Value, by: Option<&str>) -> Option<usize> {
         self.first.get(&lookup_key(by.map_or(Some(item), |by| item.get(by)))).copied()
     }
 
@@ -475,12 +479,16 @@ impl ItemIndex {
     }
 }
 
-fn partition(items: Vec<Value>, listed: &[Value], by: Option<&str>) -> PatchResult<(Vec<Value>, Vec<Value>)> {
+fn partition_by_presence(
+    items: Vec<Value>,
+    listed: &[Value],
+    by: Option<&str>,
+) -> PatchResult<(Vec<Value>, Vec<Value>)> {
     let places = ItemIndex::of(listed, by);
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for item in items {
         let found = match by {
-            None => places.first(&item, None).is_some(),
+            None => places.first_index_of(&item, None).is_some(),
             Some(by) => places.find(merge_key_value(&item, by)?)?.is_some(),
         };
         if found { inside.push(item) } else { outside.push(item) }
@@ -501,7 +509,7 @@ fn restore_order(
     let sorted = |items: Vec<Value>, order: &ItemIndex| {
         let (mut kept, deleted): (Vec<_>, Vec<_>) =
             items.into_iter().partition(|v| v.get(DIRECTIVE).and_then(Value::as_str) != Some("delete"));
-        kept.sort_by_cached_key(|v| order.first(v, by).unwrap_or(usize::MAX));
+        kept.sort_by_cached_key(|v| order.first_index_of(v, by).unwrap_or(usize::MAX));
         kept.extend(deleted);
         kept
     };
@@ -514,7 +522,7 @@ fn restore_order(
             (Some(_), None) => true,
             (None, Some(_)) => false,
             (Some(l), Some(r)) => {
-                matches!((server_order.first(l, by), server_order.first(r, by)), (Some(l), Some(r)) if l < r)
+                matches!((server_order.first_index_of(l, by), server_order.first_index_of(r, by)), (Some(l), Some(r)) if l < r)
             }
         };
         out.extend(if take_left { left.next() } else { right.next() });
@@ -524,12 +532,12 @@ fn restore_order(
 fn element_kind(lists: &[&[Value]]) -> PatchResult<&'static str> {
     let mut kind = None;
     for item in lists.iter().copied().flatten() {
-        let this = go_name(item);
+        let this = go_type_name(item);
         match kind {
             None if this == "[]interface {}" => return Err(PatchError::Unprocessable(LIST_OF_LISTS.into())),
             None => kind = Some(this),
             Some(kind) if kind != this => {
-                let shown: Vec<String> = lists.iter().map(|l| go_list(l)).collect();
+                let shown: Vec<String> = lists.iter().map(|l| format_go_list(l)).collect();
                 return internal_error(format!("list element types are not identical: [{}]", shown.join(" ")));
             }
             Some(_) => {}

@@ -20,7 +20,7 @@ impl Altered {
             steps: Vec<Json>,
             rules: Vec<Json>,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         let steps = doc.steps.iter().map(|step| Step::build(at, step, builder.library)).collect::<Result<_, _>>()?;
         Ok(Self { steps, then: builder.build_nodes(at, &doc.rules)? })
     }

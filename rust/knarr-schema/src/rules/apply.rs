@@ -14,7 +14,7 @@ impl Apply {
         struct Doc {
             group: String,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         builder.group(&doc.group).map(Self)
     }
 

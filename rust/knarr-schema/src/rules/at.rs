@@ -32,7 +32,7 @@ impl Step {
     /// Parses `a.b[*].c{*}`. Errors: an empty name, an unknown bracket.
     pub fn parse_all(at: &str, path: &str) -> Result<Vec<Step>, CompileError> {
         let mut steps = Vec::new();
-        for part in parts(path) {
+        for part in split_path(path) {
             let end = part.find(['[', '{']).unwrap_or(part.len());
             let (name, mut rest) = part.split_at(end);
             if !name.is_empty() {
@@ -61,7 +61,7 @@ impl Step {
 }
 
 /// Splits a path at the dots that are not within brackets.
-fn parts(path: &str) -> impl Iterator<Item = &str> {
+fn split_path(path: &str) -> impl Iterator<Item = &str> {
     let mut inside = false;
     path.split(move |c| {
         inside = (inside || c == '[') && c != ']';
@@ -79,7 +79,7 @@ impl At {
             #[serde(default)]
             report: Option<Str>,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         let mut steps = Step::parse_all(at, &doc.path)?;
         if let Some(name) = doc.report {
             match steps.pop() {

@@ -1,7 +1,7 @@
 //! `enum`: the value must be one of a list of strings. An absent value is checked like an empty string unless
 //! `optional` is set.
 
-use super::text::Text;
+use super::text::MessageTemplate;
 use super::{Scope, is_unset};
 use crate::error::FieldError;
 use knarr_value::{Str, Value};
@@ -18,7 +18,7 @@ pub struct Enumeration {
     required: bool,
     /// If set, report an Invalid error with this detail instead of listing the supported values.
     #[serde(default)]
-    invalid: Option<Text>,
+    invalid: Option<MessageTemplate>,
 }
 
 impl Enumeration {

@@ -2,7 +2,7 @@
 //! the value is set.
 
 use super::condition::ValueRef;
-use super::text::Text;
+use super::text::MessageTemplate;
 use super::{Scope, is_unset};
 use crate::error::{CompileError, FieldError, Reason};
 use knarr_value::{Str, Value};
@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 #[derive(Debug)]
 pub struct Fail {
     reason: Reason,
-    detail: Text,
+    detail: MessageTemplate,
     /// The child field that the error is reported on.
     report: Option<Str>,
     shown: ValueDisplay,
@@ -34,7 +34,7 @@ impl Fail {
         struct Doc {
             reason: String,
             #[serde(default)]
-            detail: Text,
+            detail: MessageTemplate,
             #[serde(default)]
             report: Option<Str>,
             #[serde(default)]
@@ -44,7 +44,7 @@ impl Fail {
             #[serde(default)]
             if_set: bool,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         let reason = match doc.reason.as_str() {
             "required" => Reason::Required,
             "invalid" => Reason::Invalid,

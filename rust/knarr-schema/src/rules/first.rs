@@ -14,7 +14,7 @@ impl First {
         struct Doc {
             rules: Vec<Json>,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         builder.build_nodes(at, &doc.rules).map(Self)
     }
 

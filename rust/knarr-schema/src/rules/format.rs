@@ -35,7 +35,7 @@ impl FormatNode {
             #[serde(default)]
             before: String,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         let format = formats::by_name(&doc.format)
             .ok_or_else(|| CompileError::new(at, format!("no format is called {}", doc.format)))?;
         Ok(Self { format, empty: doc.empty, at: doc.report, prefix: doc.prefix, before: doc.before })

@@ -2,7 +2,7 @@
 //! by value, and an empty list or map equals an absent one.
 
 use super::scope::{Scope, is_unset};
-use super::text::Text;
+use super::text::MessageTemplate;
 use crate::error::{FieldError, Reason};
 use knarr_value::{Map, Quantity, Value};
 use serde::Deserialize;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Immutable {
     #[serde(default = "default_detail")]
-    detail: Text,
+    detail: MessageTemplate,
     /// Report Forbidden instead of Invalid.
     #[serde(default)]
     forbidden: bool,
@@ -20,7 +20,7 @@ pub struct Immutable {
     once_set: bool,
 }
 
-fn default_detail() -> Text {
+fn default_detail() -> MessageTemplate {
     "field is immutable".into()
 }
 

@@ -1,7 +1,7 @@
 //! `length`: the maximum number of bytes of a string, or of items of a list or map.
 
 use super::Scope;
-use super::text::Text;
+use super::text::MessageTemplate;
 use crate::error::FieldError;
 use knarr_value::Value;
 use serde::Deserialize;
@@ -12,7 +12,7 @@ pub struct Length {
     max: usize,
     /// If set, report an Invalid error with this detail instead of TooLong or TooMany.
     #[serde(default)]
-    invalid: Option<Text>,
+    invalid: Option<MessageTemplate>,
 }
 
 impl Length {

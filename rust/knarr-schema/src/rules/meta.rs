@@ -110,7 +110,7 @@ fn validate_create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: 
     if namespaced && namespace.is_empty() {
         errors.push(FieldError::required(scope.path.child("namespace"), ""));
     } else if namespaced {
-        for message in formats::dns1123_label(namespace) {
+        for message in formats::validate_dns1123_label(namespace) {
             errors.push(FieldError::invalid(scope.path.child("namespace"), namespace, message));
         }
     } else if !namespace.is_empty() {
@@ -134,7 +134,7 @@ fn validate_common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut size = 0;
     for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
-        for message in formats::qualified_name(&key.to_lowercase()) {
+        for message in formats::validate_qualified_name(&key.to_lowercase()) {
             errors.push(FieldError::invalid(path.text(), &key[..], message));
         }
         size += key.len() + value.as_str().map_or(0, str::len);
@@ -185,7 +185,7 @@ fn check_finalizers(valid: Finalizers, scope: &Scope<'_>, errors: &mut Vec<Field
     let list = value.as_list().unwrap_or(&[]);
     for finalizer in list {
         let text = finalizer.as_str().unwrap_or("");
-        for message in formats::qualified_name(text) {
+        for message in formats::validate_qualified_name(text) {
             errors.push(FieldError::invalid(path.text(), text, message));
         }
     }

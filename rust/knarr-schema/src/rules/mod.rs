@@ -33,7 +33,7 @@ mod union;
 mod unique;
 mod when;
 
-pub(crate) use crate::doc::{read, to_value};
+pub(crate) use crate::doc::{parse_node_args, to_value};
 use crate::error::{CompileError, FieldError};
 use crate::library::Library;
 use crate::path::Path;
@@ -152,19 +152,19 @@ impl<'d> Builder<'d> {
             "apply" => Node::Apply(apply::Apply::build(at, doc, self)?),
             "when" => Node::When(when::When::build(at, doc, self)?),
             "first" => Node::First(first::First::build(at, doc, self)?),
-            "required" => Node::Required(read(at, doc)?),
-            "enum" => Node::Enum(read(at, doc)?),
-            "range" => Node::Range(read(at, doc)?),
-            "length" => Node::Length(read(at, doc)?),
+            "required" => Node::Required(parse_node_args(at, doc)?),
+            "enum" => Node::Enum(parse_node_args(at, doc)?),
+            "range" => Node::Range(parse_node_args(at, doc)?),
+            "length" => Node::Length(parse_node_args(at, doc)?),
             "format" => Node::Format(format::FormatNode::build(at, doc)?),
             "unique" => Node::Unique(unique::Unique::build(at, doc)?),
             "union" => Node::Union(union::Union::build(at, doc, self)?),
             "fail" => Node::Fail(fail::Fail::build(at, doc)?),
             "reference" => Node::Reference(reference::Reference::build(at, doc)?),
-            "quantity" => Node::Quantity(read(at, doc)?),
+            "quantity" => Node::Quantity(parse_node_args(at, doc)?),
             "selector" => Node::Selector(selector::Selector::build(at, doc)?),
             "meta" => Node::Meta(meta::Meta::build(at, doc)?),
-            "immutable" => Node::Immutable(read(at, doc)?),
+            "immutable" => Node::Immutable(parse_node_args(at, doc)?),
             "eachNew" => Node::EachNew(each_new::EachNew::build(at, doc, self)?),
             "altered" => Node::Altered(altered::Altered::build(at, doc, self)?),
             "ratchet" => Node::Ratchet(ratchet::Ratchet::build(at, doc, self)?),

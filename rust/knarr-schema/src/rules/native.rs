@@ -1,6 +1,6 @@
 //! `native`: a rule written in Rust, with the arguments from its declaration.
 
-use super::{Scope, read};
+use super::{Scope, parse_node_args};
 use crate::error::{CompileError, FieldError};
 use crate::library::{Check, Library};
 use serde_json::Value as Json;
@@ -25,7 +25,7 @@ impl Native {
             #[serde(default)]
             with: Option<Json>,
         }
-        let doc: Doc = read(at, doc)?;
+        let doc: Doc = parse_node_args(at, doc)?;
         Ok(Self { check: library.rule(at, &doc.name, doc.with)?, name: doc.name })
     }
 

@@ -2,7 +2,7 @@
 //! Go; otherwise it is not checked.
 
 use super::Scope;
-use super::text::Text;
+use super::text::MessageTemplate;
 use crate::error::FieldError;
 use knarr_value::Value;
 use serde::Deserialize;
@@ -15,7 +15,7 @@ pub struct Range {
     #[serde(default)]
     zero: bool,
     #[serde(default)]
-    detail: Option<Text>,
+    detail: Option<MessageTemplate>,
 }
 
 impl Range {

@@ -3,7 +3,7 @@
 
 use super::Scope;
 use super::condition::ValueRef;
-use super::text::Text;
+use super::text::MessageTemplate;
 use crate::error::{CompileError, FieldError};
 use knarr_value::{Str, Value};
 use serde::Deserialize;
@@ -14,7 +14,7 @@ pub struct Reference {
     list: ValueRef,
     key: Str,
     /// If set, report an Invalid error with this detail instead of NotFound.
-    invalid: Option<Text>,
+    invalid: Option<MessageTemplate>,
 }
 
 impl Reference {
@@ -25,9 +25,9 @@ impl Reference {
             list: String,
             key: Str,
             #[serde(default)]
-            invalid: Option<Text>,
+            invalid: Option<MessageTemplate>,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         Ok(Self { list: ValueRef::parse(at, &doc.list)?, key: doc.key, invalid: doc.invalid })
     }
 

@@ -1,6 +1,6 @@
 //! `required`: the value must exist and not be empty.
 
-use super::text::Text;
+use super::text::MessageTemplate;
 use super::{Scope, is_unset};
 use crate::error::FieldError;
 use knarr_value::Value;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Required {
     #[serde(default)]
-    detail: Text,
+    detail: MessageTemplate,
     /// Only null counts as missing, not an empty string, list or struct (for a pointer in Go).
     #[serde(default)]
     pointer: bool,

@@ -21,7 +21,7 @@ pub struct Selector {
 
 impl Selector {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
-        super::read(at, doc)
+        super::parse_node_args(at, doc)
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -51,7 +51,7 @@ impl Selector {
             other => errors.push(FieldError::invalid(path.child("operator"), other, "not a valid selector operator")),
         }
         let key = term.get("key").and_then(Value::as_str).unwrap_or("");
-        for message in formats::qualified_name(key) {
+        for message in formats::validate_qualified_name(key) {
             errors.push(FieldError::invalid(path.child("key"), key, message));
         }
         if self.lax_values {
@@ -60,7 +60,7 @@ impl Selector {
         let list = path.field("values");
         for (index, value) in values.iter().enumerate() {
             let value = value.as_str().unwrap_or("");
-            for message in formats::label_value(value) {
+            for message in formats::validate_label_value(value) {
                 errors.push(FieldError::invalid(list.index(index).text(), value, message));
             }
         }
@@ -70,11 +70,11 @@ impl Selector {
 /// Keys must be qualified names, values label values. Every error names the map, as in Kubernetes.
 pub fn validate_labels(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
-        for message in formats::qualified_name(key) {
+        for message in formats::validate_qualified_name(key) {
             errors.push(FieldError::invalid(path.text(), Value::Str(Str::from(&key[..])), message));
         }
         let text = value.as_str().unwrap_or("");
-        for message in formats::label_value(text) {
+        for message in formats::validate_label_value(text) {
             errors.push(FieldError::invalid(path.text(), text, message));
         }
     }

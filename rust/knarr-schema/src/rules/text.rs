@@ -8,7 +8,7 @@ use serde::Deserialize;
 /// A text with placeholders for a value and a field.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "String")]
-pub struct Text(Vec<Part>);
+pub struct MessageTemplate(Vec<Part>);
 
 #[derive(Clone, Debug)]
 enum Part {
@@ -17,7 +17,7 @@ enum Part {
     Field,
 }
 
-impl From<String> for Text {
+impl From<String> for MessageTemplate {
     fn from(text: String) -> Self {
         let mut parts = Vec::new();
         let mut rest = text.as_str();
@@ -36,13 +36,13 @@ impl From<String> for Text {
     }
 }
 
-impl From<&str> for Text {
+impl From<&str> for MessageTemplate {
     fn from(text: &str) -> Self {
         Self::from(text.to_owned())
     }
 }
 
-impl Text {
+impl MessageTemplate {
     /// Fills in the placeholders.
     pub fn render(&self, path: &Path<'_>, value: &Value) -> String {
         match &self.0[..] {
@@ -56,7 +56,7 @@ impl Text {
                         Value::Str(text) => text.to_string(),
                         other => other.to_string(),
                     },
-                    Part::Field => path.last().to_owned(),
+                    Part::Field => path.last_field_name().to_owned(),
                 })
                 .collect(),
         }
@@ -71,11 +71,11 @@ mod tests {
     fn placeholders_are_filled_with_value_and_field() {
         let spec = Path::ROOT.field("spec");
         let path = spec.field("replicas");
-        let say = |text: &str, value: Value| Text::from(text).render(&path, &value);
+        let say = |text: &str, value: Value| MessageTemplate::from(text).render(&path, &value);
         assert_eq!(say("{field} {value} is no {kind}, {value}!", Value::Int(3)), "replicas 3 is no {kind}, 3!");
         assert_eq!(say("{value}", "a b".into()), "a b");
         assert_eq!(say("nothing {special}", Value::Null), "nothing {special}");
         assert_eq!(say("", Value::Null), "");
-        assert_eq!(Text::from("{field}").render(&path.index(2), &Value::Null), "replicas");
+        assert_eq!(MessageTemplate::from("{field}").render(&path.index(2), &Value::Null), "replicas");
     }
 }

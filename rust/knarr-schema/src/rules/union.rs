@@ -1,7 +1,7 @@
 //! `union`: exactly one of several fields must be set, as for the members of a Go union: volume sources, probe
 //! handlers. The rules of the first member that is set are applied; each further one is forbidden.
 
-use super::text::Text;
+use super::text::MessageTemplate;
 use super::{Builder, Node, Scope};
 use crate::error::{CompileError, FieldError};
 use knarr_value::Str;
@@ -12,8 +12,8 @@ use serde_json::Value as Json;
 pub struct Union {
     members: Vec<(Str, Vec<Node>)>,
     /// The detail of the Required error if no member is set. None allows an empty union.
-    none: Option<Text>,
-    many: Text,
+    none: Option<MessageTemplate>,
+    many: MessageTemplate,
 }
 
 impl Union {
@@ -23,10 +23,10 @@ impl Union {
         struct Doc {
             members: Vec<(Str, Vec<Json>)>,
             #[serde(default)]
-            none: Option<Text>,
-            many: Text,
+            none: Option<MessageTemplate>,
+            many: MessageTemplate,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         let mut members = Vec::new();
         for (name, rules) in &doc.members {
             members.push((name.clone(), builder.build_nodes(at, rules)?));

@@ -1,7 +1,7 @@
 //! `unique`: no two items of a list may be equal, either completely or in some of their fields.
 
 use super::Scope;
-use super::text::Text;
+use super::text::MessageTemplate;
 use crate::error::{CompileError, FieldError};
 use knarr_value::{Str, Value};
 use serde::Deserialize;
@@ -16,16 +16,16 @@ pub struct Unique {
     /// Ignore items whose (first) key is empty.
     skip_empty: bool,
     /// If set, report an Invalid error with this detail instead of Duplicate.
-    invalid: Option<Text>,
+    invalid: Option<MessageTemplate>,
     /// Do not report duplicates of an item that already has other errors.
     sound: bool,
     /// Show the whole item, or only the key fields as an object.
-    show: Show,
+    show: DuplicateDisplay,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Show {
+enum DuplicateDisplay {
     /// The first key field (or the item if there is none).
     #[default]
     Key,
@@ -46,13 +46,13 @@ impl Unique {
             #[serde(default)]
             skip_empty: bool,
             #[serde(default)]
-            invalid: Option<Text>,
+            invalid: Option<MessageTemplate>,
             #[serde(default)]
             sound: bool,
             #[serde(default)]
-            show: Show,
+            show: DuplicateDisplay,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         Ok(Self {
             by: doc.by,
             report: doc.report,
@@ -96,8 +96,8 @@ impl Unique {
                 None => place.text(),
             };
             let value = match (self.show, self.by.first()) {
-                (Show::Key, Some(name)) => key(name).clone(),
-                (Show::Keys, Some(_)) => {
+                (DuplicateDisplay::Key, Some(name)) => key(name).clone(),
+                (DuplicateDisplay::Keys, Some(_)) => {
                     let mut map = knarr_value::Map::new();
                     for name in &self.by {
                         map.insert(name.clone(), key(name).clone());

@@ -24,7 +24,7 @@ impl When {
             #[serde(default, rename = "else")]
             otherwise: Vec<Json>,
         }
-        let doc: Doc = super::read(at, doc)?;
+        let doc: Doc = super::parse_node_args(at, doc)?;
         Ok(Self {
             condition: Condition::build(at, &doc.condition)?,
             then: builder.build_nodes(at, &doc.then)?,

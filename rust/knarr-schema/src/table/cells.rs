@@ -19,7 +19,7 @@ pub fn number(value: &Value, path: &[&str]) -> i64 {
 }
 
 /// The value at the column's path.
-pub fn at_path<'a>(row: &Row<'a>) -> Option<&'a Value> {
+pub fn column_value<'a>(row: &Row<'a>) -> Option<&'a Value> {
     row.path.split('.').filter(|p| !p.is_empty()).try_fold(row.object, |at, part| at.get(part))
 }
 
@@ -41,17 +41,17 @@ pub fn age_cell(row: &Row<'_>) -> Value {
 
 /// The time since the timestamp at the column's path.
 pub fn since_cell(row: &Row<'_>) -> Value {
-    time_since(at_path(row), row.now).into()
+    time_since(column_value(row), row.now).into()
 }
 
 /// A number, or 0 if it is missing.
 pub fn integer_cell(row: &Row<'_>) -> Value {
-    at_path(row).and_then(Value::as_i64).unwrap_or_default().into()
+    column_value(row).and_then(Value::as_i64).unwrap_or_default().into()
 }
 
 /// A flag, or false if it is missing.
 pub fn boolean_cell(row: &Row<'_>) -> Value {
-    at_path(row).and_then(Value::as_bool).unwrap_or_default().into()
+    column_value(row).and_then(Value::as_bool).unwrap_or_default().into()
 }
 
 /// The controller of an object: `statefulset.apps/web`.
@@ -69,7 +69,7 @@ pub fn controller_cell(row: &Row<'_>) -> Value {
 
 /// The number of entries in a list or map.
 pub fn count_cell(row: &Row<'_>) -> Value {
-    let n = match at_path(row) {
+    let n = match column_value(row) {
         Some(Value::List(items)) => items.len(),
         Some(Value::Map(map)) => map.len(),
         _ => 0,
@@ -78,14 +78,14 @@ pub fn count_cell(row: &Row<'_>) -> Value {
 }
 
 /// Joins a list of strings with commas.
-pub fn texts_cell(row: &Row<'_>) -> Value {
-    let list = at_path(row).and_then(Value::as_list).unwrap_or_default();
+pub fn string_list_cell(row: &Row<'_>) -> Value {
+    let list = column_value(row).and_then(Value::as_list).unwrap_or_default();
     none_if_empty(list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
 }
 
 /// Formats a map of labels as a selector. Reads `spec.selector` if the column has no path.
 pub fn selector_labels_cell(row: &Row<'_>) -> Value {
-    let selector = if row.path.is_empty() { row.object.path(&["spec", "selector"]) } else { at_path(row) };
+    let selector = if row.path.is_empty() { row.object.path(&["spec", "selector"]) } else { column_value(row) };
     let selector = selector.and_then(Value::as_map);
     let mut pairs: Vec<String> =
         selector.into_iter().flatten().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();

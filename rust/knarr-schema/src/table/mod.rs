@@ -34,13 +34,13 @@ pub const CELLS: &[(&str, Cell)] = &[
     ("integer", cells::integer_cell),
     ("boolean", cells::boolean_cell),
     ("count", cells::count_cell),
-    ("texts", cells::texts_cell),
+    ("texts", cells::string_list_cell),
     ("controller", cells::controller_cell),
     ("selector.labels", cells::selector_labels_cell),
 ];
 
 /// How the cells of a column are computed.
-enum Source {
+enum CellSource {
     /// From the value at the column's path.
     Plain,
     Cell(Cell),
@@ -48,7 +48,7 @@ enum Source {
 }
 
 /// The columns of a kind, each with its source.
-pub struct Columns(Vec<(ColumnDoc, Source)>);
+pub struct Columns(Vec<(ColumnDoc, CellSource)>);
 
 impl std::fmt::Debug for Columns {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -65,13 +65,13 @@ impl Columns {
         let mut columns = Vec::with_capacity(docs.len());
         for doc in docs {
             let source = if !doc.cell.is_empty() {
-                Source::Cell(find(&format!("columns/{}", doc.name), &doc.cell)?)
+                CellSource::Cell(find(&format!("columns/{}", doc.name), &doc.cell)?)
             } else if !doc.json_path.is_empty() {
                 // Like Kubernetes, show only the columns before one with an invalid path.
                 let Some(path) = JsonPath::parse(&doc.json_path) else { break };
-                Source::Json(path)
+                CellSource::Json(path)
             } else {
-                Source::Plain
+                CellSource::Plain
             };
             columns.push((doc, source));
         }
@@ -117,9 +117,9 @@ impl Columns {
         self.0
             .iter()
             .map(|(column, source)| match source {
-                Source::Cell(cell) => cell(&Row { object, now, path: &column.path }),
-                Source::Json(path) => custom_cell(&column.column_type, path.first(object), now),
-                Source::Plain => plain_cell(column, object),
+                CellSource::Cell(cell) => cell(&Row { object, now, path: &column.path }),
+                CellSource::Json(path) => custom_cell(&column.column_type, path.first_match(object), now),
+                CellSource::Plain => path_cell(column, object),
             })
             .collect()
     }
@@ -130,7 +130,7 @@ fn custom_cell(column_type: &str, value: Option<&Value>, now: WallTime) -> Value
     let Some(value) = value else { return Value::Null };
     match (column_type, value) {
         ("string", Value::List(_) | Value::Map(_)) => value.to_string().into(),
-        ("string", value) => crate::patch::go_text(value).into(),
+        ("string", value) => crate::patch::format_go_value(value).into(),
         ("integer", Value::Int(_)) | ("number", Value::Int(_) | Value::Float(_)) | ("boolean", Value::Bool(_)) => {
             value.clone()
         }
@@ -144,7 +144,7 @@ fn custom_cell(column_type: &str, value: Option<&Value>, now: WallTime) -> Value
 }
 
 /// A cell with the value at a path: unchanged for numbers and booleans, as text for strings and dates.
-fn plain_cell(column: &ColumnDoc, object: &Value) -> Value {
+fn path_cell(column: &ColumnDoc, object: &Value) -> Value {
     let value = column.path.split('.').filter(|p| !p.is_empty()).try_fold(object, |at, part| at.get(part));
     let missing = || {
         if column.column_type == "string" || !column.default.is_empty() {

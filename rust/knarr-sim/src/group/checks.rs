@@ -16,7 +16,7 @@ impl World {
         up.looked_at += reported.len();
         let (group, machine) = (up.replica.group(), up.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
-        let (leads, term) = (group.leads(), group.term());
+        let (leads, term) = (group.is_leader(), group.term());
         if machine.applied() != applied {
             return Err(format!("member {id} has applied {}, its group says {applied}", machine.applied()));
         }
@@ -42,7 +42,7 @@ impl World {
         }
         self.agreement.check(id, applied, digest)?;
         self.add_to_trace(digest ^ term.0);
-        self.follow_members();
+        self.sync_hosts_with_membership();
         Ok(())
     }
 
@@ -57,7 +57,7 @@ impl World {
         let value = |change: &Change| change.record.as_ref().map(|record| record.value.clone());
         self.model.propose(changes.iter().map(|change| (change.key.clone(), value(change))).collect());
         let written = changes.iter().filter(|change| change.key.starts_with(b"by/")).filter_map(value);
-        for write in written.filter_map(|value| clients::write_of(&value)) {
+        for write in written.filter_map(|value| clients::write_id_of(&value)) {
             self.outcomes.record_applied(write, revision)?;
         }
         Ok(())
@@ -78,7 +78,7 @@ impl World {
                 applied: machine.applied(),
                 digest: machine.digest(),
             });
-            if machine.digest() != machine.audit() {
+            if machine.digest() != machine.recompute_digest() {
                 return Err(format!("member {}: the digest does not match the index", host.id));
             }
         }
@@ -98,7 +98,7 @@ impl World {
             history::check(&self.model, from, &changes)?;
         }
         self.report.terms = self.leaders.count();
-        self.report.writes = self.outcomes.count();
+        self.report.writes = self.outcomes.acknowledged_count();
         self.report.next_random = self.rng.next_u64();
         Ok(())
     }

@@ -58,11 +58,11 @@ pub(super) struct Watcher {
 }
 
 /// The id of the write that produced a value.
-pub(super) fn write_of(value: &[u8]) -> Option<u64> {
+pub(super) fn write_id_of(value: &[u8]) -> Option<u64> {
     value.first_chunk::<8>().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-fn own_key(client: usize) -> Bytes {
+fn client_key(client: usize) -> Bytes {
     format!("by/{client}").into()
 }
 
@@ -75,11 +75,11 @@ impl World {
         // During faults, clients rarely switch members. Afterwards they always do, so that every member is tested.
         let moves = self.rng.chance(if self.healed_at.is_some() { 1.0 } else { 0.1 });
         let stays = |id: &MemberId| !moves && self.hosts.get(id).is_some_and(|host| host.up.is_some() && !host.gone);
-        let member = self.clients[index].member.filter(stays).or_else(|| self.any_host());
+        let member = self.clients[index].member.filter(stays).or_else(|| self.random_running_host());
         self.clients[index].member = member;
         let Some(member) = member else { return self.schedule_within(500, Event::Client(index)) };
         let number = self.next_id();
-        let (what, command) = self.choose(index, member, number);
+        let (what, command) = self.choose_operation(index, member, number);
         let input = match &command {
             None => Input::Read(number),
             Some(command) => match encode_command(command) {
@@ -88,10 +88,10 @@ impl World {
             },
         };
         if let (GroupBug::EarlyAnswer, Operation::Write { write, guard: None, .. }) = (self.bug, &what) {
-            self.outcomes.acknowledge(*write, None);
+            self.outcomes.record_acknowledged(*write, None);
         }
         if let (GroupBug::SecondProposal, Input::Submit(_, command)) = (self.bug, &input)
-            && self.term_of(member).is_none()
+            && self.leader_term_of(member).is_none()
             && self.rng.chance(0.01)
         {
             self.deliver(member, Input::Submit(0, command.clone())); // nobody is waiting for this one
@@ -104,12 +104,12 @@ impl World {
         self.deliver(member, input);
     }
 
-    fn choose(&mut self, index: usize, member: MemberId, number: u64) -> (Operation, Option<Command>) {
-        let own = own_key(index);
+    fn choose_operation(&mut self, index: usize, member: MemberId, number: u64) -> (Operation, Option<Command>) {
+        let own = client_key(index);
         let shared = Bytes::from(format!("pods/{:02}", self.rng.below(self.keys)));
         if let Some(Retry { write, guard }) = self.clients[index].again.take() {
             let what = Operation::Write { write, guard: Some(guard), again: true };
-            return (what, Some(self.write(write, own, shared, Some(guard), None)));
+            return (what, Some(self.build_write(write, own, shared, Some(guard), None)));
         }
         if self.rng.chance(0.4) {
             let key = if self.rng.chance(0.3) { own } else { shared };
@@ -121,11 +121,21 @@ impl World {
         }
         let guard = self.clients[index].known.filter(|_| self.rng.chance(0.5));
         // Fence some writes to the leader's term, as controllers do.
-        let term = self.term_of(member).filter(|_| self.rng.chance(0.3));
-        (Operation::Write { write: number, guard, again: false }, Some(self.write(number, own, shared, guard, term)))
+        let term = self.leader_term_of(member).filter(|_| self.rng.chance(0.3));
+        (
+            Operation::Write { write: number, guard, again: false },
+            Some(self.build_write(number, own, shared, guard, term)),
+        )
     }
 
-    fn write(&mut self, write: u64, own: Bytes, shared: Bytes, guard: Option<Revision>, term: Option<Term>) -> Command {
+    fn build_write(
+        &mut self,
+        write: u64,
+        own: Bytes,
+        shared: Bytes,
+        guard: Option<Revision>,
+        term: Option<Term>,
+    ) -> Command {
         let mut then = vec![Op::Put { key: own.clone(), value: value_for_write(write, 0), lease: 0 }];
         then.push(if self.rng.chance(0.2) {
             Op::Delete { from: shared, to: None }
@@ -166,12 +176,12 @@ impl World {
                 let machine = up.replica.machine();
                 let at = machine.revision(SPACE);
                 let found = machine.get(SPACE, &key, None).map_err(|error| error.to_string())?;
-                if key == own_key(call.client) {
+                if key == client_key(call.client) {
                     client.known = Some(found.as_ref().map_or(Revision(0), |record| record.mod_revision));
                 }
                 host.read_at = now;
                 self.report.reads += 1;
-                if found.as_ref().map(|record| &record.value) != self.model.value(&key, at) {
+                if found.as_ref().map(|record| &record.value) != self.model.value_at(&key, at) {
                     return Err(format!("a read of {key:?} at revision {at} is not what was written"));
                 }
                 self.order.end(call.began, at, false)
@@ -180,17 +190,17 @@ impl World {
                 host.wrote_at = now;
                 client.known = outcome.succeeded.then_some(outcome.revision);
                 if outcome.succeeded {
-                    self.outcomes.acknowledge(write, Some(outcome.revision));
+                    self.outcomes.record_acknowledged(write, Some(outcome.revision));
                 } else if guard.is_none() {
                     return Err(format!("write {write} had no condition, and it failed"));
                 } else if !again {
-                    self.outcomes.refuse(write)?;
+                    self.outcomes.record_refused(write)?;
                 }
                 self.order.end(call.began, outcome.revision, outcome.succeeded)
             }
             (Operation::Write { write, again, .. }, Err(StoreError::NoLeader | StoreError::Superseded { .. })) => {
                 client.known = None;
-                if again { Ok(()) } else { self.outcomes.refuse(write) }
+                if again { Ok(()) } else { self.outcomes.record_refused(write) }
             }
             (Operation::Write { write, guard, .. }, Err(StoreError::OutcomeUnknown)) => {
                 client.known = None;
@@ -243,7 +253,7 @@ impl World {
 
     /// Resumes a watcher at a random member, or lets it start over with a list.
     fn resume_watch(&mut self, index: usize) -> Verdict {
-        let member = self.any_host();
+        let member = self.random_running_host();
         let Some((member, host)) = member.and_then(|id| Some((id, self.hosts.get(&id)?))) else { return Ok(()) };
         let Some(up) = &host.up else { return Ok(()) };
         let machine = up.replica.machine();

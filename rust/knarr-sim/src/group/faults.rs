@@ -20,7 +20,7 @@ impl World {
                 host.disk.cancel_failure();
             }
             host.disk.set_full(false);
-            host.disk.slow_down(0);
+            host.disk.set_sync_ms(0);
         }
         for id in down {
             self.schedule_within(50, Event::Start(id));
@@ -34,35 +34,35 @@ impl World {
             return;
         }
         self.schedule_within(2 * self.fault_ms, Event::Fault);
-        let Some(id) = self.any_host() else { return };
+        let Some(id) = self.random_running_host() else { return };
         match self.rng.below(16) {
             0..=2 => self.partition(id),
-            3..=5 => self.fail_soon(id),
-            6 => self.stop(id),
+            3..=5 => self.schedule_crash(id),
+            6 => self.stop_process(id),
             7 => {
                 if let Some(host) = self.hosts.get_mut(&id) {
                     host.loses_power = true;
                 }
-                self.stop(id);
+                self.stop_process(id);
             }
             8 if self.rng.chance(0.3) => {
                 // All hosts lose power.
                 for id in self.hosts.keys().copied().collect::<Vec<_>>() {
                     if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.up.is_some()) {
                         host.loses_power = true;
-                        self.stop(id);
+                        self.stop_process(id);
                     }
                 }
             }
             8 | 9 => {
                 let (full, slow) = (self.rng.chance(0.4), self.rng.below(200));
                 self.hosts[&id].disk.set_full(full);
-                self.hosts[&id].disk.slow_down(slow);
+                self.hosts[&id].disk.set_sync_ms(slow);
                 self.schedule_within(6_000, Event::Mend(id));
             }
             10 => {
                 // A connection is closed, while both of its hosts are running.
-                if let Some(other) = self.any_host().filter(|other| *other != id) {
+                if let Some(other) = self.random_running_host().filter(|other| *other != id) {
                     self.schedule_within(20, Event::Arrive(id, Input::HungUp(other)));
                     self.schedule_within(20, Event::Arrive(other, Input::Unreachable(id)));
                 }
@@ -103,7 +103,7 @@ impl World {
     }
 
     /// Schedules a power loss or a kill for one of the host's next disk operations.
-    fn fail_soon(&mut self, id: MemberId) {
+    fn schedule_crash(&mut self, id: MemberId) {
         let (power, after) = (self.rng.chance(0.6), 1 + self.rng.below(40));
         if let Some(host) = self.hosts.get_mut(&id) {
             host.loses_power = power;

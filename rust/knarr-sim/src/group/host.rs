@@ -7,7 +7,7 @@ use bytes::Bytes;
 use knarr_base::{Disk, DiskErrorKind, File, MemberId, Net, Revision, SeededRng};
 use knarr_raft::{Change as MemberChange, Identity, ReceivedSnapshot, Snapshot, SnapshotWriter, snapshot};
 use knarr_replica::{FatalError, LEVEL, OpenError, Options, Replica};
-use knarr_store::{Change, CommandOutcome, KeySpace, Pin, Sink, StoreError};
+use knarr_store::{Change, CommandOutcome, KeySpace, Sink, SnapshotPin, StoreError};
 use parking_lot::Mutex;
 
 use crate::disk::SimDisk;
@@ -28,7 +28,7 @@ pub(super) enum Input {
     Read(u64),
     Submit(u64, Vec<u8>),
     /// The snapshot is durable, in a file of this size; None: the disk is full.
-    Written(Snapshot, Pin, Option<u64>),
+    Written(Snapshot, SnapshotPin, Option<u64>),
 }
 
 /// Why a process ended.
@@ -93,7 +93,7 @@ pub(super) struct Process {
     /// The number of revisions in `tape` that have been checked.
     pub looked_at: usize,
     /// The snapshot that the simulated maintenance thread has to write.
-    pub begun: Option<(Snapshot, Pin)>,
+    pub begun: Option<(Snapshot, SnapshotPin)>,
 }
 
 pub(super) struct Host {
@@ -172,7 +172,7 @@ impl Host {
     }
 
     /// Handles the inputs in the inbox, in the same order as the driver in `knarr-io`.
-    pub fn wake(&mut self) -> Result<StepOutput, Exit> {
+    pub fn process_inbox(&mut self) -> Result<StepOutput, Exit> {
         let Some(up) = &mut self.up else { return Ok(StepOutput::default()) };
         up.woken = false;
         let (mut woke, mut reads, mut written, mut commands) = (StepOutput::default(), Vec::new(), None, Vec::new());
@@ -237,7 +237,7 @@ impl Host {
         };
         let bytes = match write() {
             Err(error) if error.kind == DiskErrorKind::Full => {
-                snapshot::discard(&self.disk).map_err(|error| exit_for_disk_error(&error))?;
+                snapshot::discard_unfinished(&self.disk).map_err(|error| exit_for_disk_error(&error))?;
                 None
             }
             written => Some(written.map_err(|error| exit_for_disk_error(&error))?),

@@ -21,14 +21,14 @@ use knarr_replica::Options;
 use knarr_store::KeySpace;
 
 use crate::invariants::Verdict;
-use crate::invariants::agreement::Agreement;
-use crate::invariants::leaders::Leaders;
-use crate::invariants::order::Order;
-use crate::invariants::outcomes::Outcomes;
+use crate::invariants::agreement::AgreementChecker;
+use crate::invariants::leaders::LeadersByTerm;
+use crate::invariants::order::LinearizabilityChecker;
+use crate::invariants::outcomes::WriteOutcomes;
 use crate::model::Model;
 use clients::{Call, Client, Watcher};
 use host::{Exit, Host, Input, StepOutput};
-use network::{Network, Transfer};
+use network::{Network, SnapshotTransfer};
 
 /// The time after the last fault until all members must serve again.
 const HEALING_MS: u64 = 8_000;
@@ -123,7 +123,7 @@ struct World {
     members: Membership,
     members_at: knarr_base::LogIndex,
     network: Network,
-    transfers: BTreeMap<u64, Transfer>,
+    transfers: BTreeMap<u64, SnapshotTransfer>,
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
     calls: BTreeMap<u64, Call>,
@@ -142,10 +142,10 @@ struct World {
     verbose: bool,
     shown: BTreeMap<MemberId, String>,
     model: Model,
-    leaders: Leaders,
-    agreement: Agreement,
-    order: Order,
-    outcomes: Outcomes,
+    leaders: LeadersByTerm,
+    agreement: AgreementChecker,
+    order: LinearizabilityChecker,
+    outcomes: WriteOutcomes,
     report: GroupReport,
 }
 
@@ -175,7 +175,7 @@ fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, St
 /// How many milliseconds writes are interrupted when the group loses its leader: its process is killed, or its host is
 /// cut off `silently`. Errors: an invariant is violated.
 pub fn run_fail_over(seed: u64, members: u64, silently: bool) -> Result<u64, String> {
-    World::new(seed, members, GroupBug::None).fail_over(silently)
+    World::new(seed, members, GroupBug::None).measure_failover_ms(silently)
 }
 
 impl World {
@@ -219,10 +219,10 @@ impl World {
             verbose: false,
             shown: BTreeMap::new(),
             model: Model::default(),
-            leaders: Leaders::default(),
-            agreement: Agreement::default(),
-            order: Order::default(),
-            outcomes: Outcomes::default(),
+            leaders: LeadersByTerm::default(),
+            agreement: AgreementChecker::default(),
+            order: LinearizabilityChecker::default(),
+            outcomes: WriteOutcomes::default(),
             report: GroupReport::default(),
             rng,
         };
@@ -282,7 +282,7 @@ impl World {
     }
 
     /// How long writes are interrupted after the leader's process was killed, or (`silently`) its host was cut off.
-    fn fail_over(&mut self, silently: bool) -> Result<u64, String> {
+    fn measure_failover_ms(&mut self, silently: bool) -> Result<u64, String> {
         self.network.heal();
         self.healed_at = Some(0);
         // Use ten clients, so that some calls wait at a surviving member.
@@ -306,7 +306,7 @@ impl World {
                 self.network.cut(*other, leader, u64::MAX);
             }
         } else {
-            self.stop(leader);
+            self.stop_process(leader);
         }
         while !self.hosts.values().any(|host| host.id != leader && host.wrote_at > lost + 20) {
             self.step()?;
@@ -330,7 +330,7 @@ impl World {
                         self.schedule_at(until, Event::Wake(id, life));
                         return Ok(());
                     }
-                    let woke = host.wake();
+                    let woke = host.process_inbox();
                     return self.handle_output(id, woke);
                 }
             }
@@ -346,7 +346,7 @@ impl World {
                 if let Some(host) = self.running_host(id, life) {
                     let written = host.write_snapshot();
                     self.handle_exit(id, written.err())?;
-                    self.wake(id);
+                    self.schedule_wake(id);
                 }
             }
             Event::LookAfter(id, life) => {
@@ -356,7 +356,7 @@ impl World {
                     self.schedule_within(3_000, Event::LookAfter(id, life));
                 }
             }
-            Event::Start(id) => return self.start(id),
+            Event::Start(id) => return self.start_process(id),
             Event::Client(client) => self.step_client(client),
             Event::Watcher(watcher) => return self.step_watcher(watcher),
             Event::Overdue(call) => {
@@ -368,7 +368,7 @@ impl World {
             Event::Mend(id) => {
                 if let Some(host) = self.hosts.get(&id) {
                     host.disk.set_full(false);
-                    host.disk.slow_down(0);
+                    host.disk.set_sync_ms(0);
                 }
             }
             Event::Heal => self.heal(),
@@ -394,12 +394,12 @@ impl World {
                 (Some(Input::Tick(passed)), Input::Tick(more)) => *passed += more,
                 _ => up.inbox.push(input),
             }
-            self.wake(id);
+            self.schedule_wake(id);
         }
     }
 
     /// Schedules a process to read its inbox as soon as it is no longer busy.
-    fn wake(&mut self, id: MemberId) {
+    fn schedule_wake(&mut self, id: MemberId) {
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&id) else { return };
         if let Some(up) = host.up.as_mut().filter(|up| !up.woken && !up.inbox.is_empty()) {
@@ -410,7 +410,7 @@ impl World {
     }
 
     /// Starts a new process on a host that is down.
-    fn start(&mut self, id: MemberId) -> Verdict {
+    fn start_process(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.up.is_none() && !host.gone) else { return Ok(()) };
         if std::mem::take(&mut host.loses_power) {
             host.disk.power_cycle()
@@ -448,14 +448,14 @@ impl World {
             None => Ok(()),
             Some(Exit::Broken(words)) => Err(format!("member {id}: {words}")),
             Some(Exit::Planned) => {
-                self.stop(id);
+                self.stop_process(id);
                 Ok(())
             }
         }
     }
 
     /// Ends the process of a host; another one starts later.
-    fn stop(&mut self, id: MemberId) {
+    fn stop_process(&mut self, id: MemberId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         self.report.ends += 1;
         if self.verbose {
@@ -502,12 +502,12 @@ impl World {
         for post in woke.posts {
             let sent = self.now + post.after_ms;
             let Some(file) = post.file else {
-                for time in self.network.arrivals(id, post.to, sent) {
+                for time in self.network.arrival_times(id, post.to, sent) {
                     self.schedule_at(time, Event::Arrive(post.to, Input::Message(post.message.clone())));
                 }
                 continue;
             };
-            let transfer = Transfer {
+            let transfer = SnapshotTransfer {
                 from: id,
                 from_life: life,
                 to: post.to,
@@ -532,7 +532,7 @@ impl World {
     }
 
     /// Creates hosts for new members, and stops a removed member once another member knows of the removal.
-    fn follow_members(&mut self) {
+    fn sync_hosts_with_membership(&mut self) {
         let new: Vec<MemberId> =
             self.members.members.iter().map(|member| member.id).filter(|id| !self.hosts.contains_key(id)).collect();
         for id in new {
@@ -558,7 +558,7 @@ impl World {
                 if let Some(host) = self.hosts.get_mut(&id) {
                     host.gone = true;
                 }
-                self.stop(id);
+                self.stop_process(id);
             }
         }
     }
@@ -568,7 +568,7 @@ impl World {
     }
 
     /// A random host with a running process; None if there is none.
-    fn any_host(&mut self) -> Option<MemberId> {
+    fn random_running_host(&mut self) -> Option<MemberId> {
         let alive = |host: &&Host| host.up.is_some() && !host.gone && !self.members.was_removed(host.id);
         let alive: Vec<MemberId> = self.hosts.values().filter(alive).map(|host| host.id).collect();
         let at = self.rng.below(alive.len() as u64) as usize;
@@ -576,7 +576,7 @@ impl World {
     }
 
     /// The term in which a member leads, if it does.
-    fn term_of(&self, id: MemberId) -> Option<Term> {
+    fn leader_term_of(&self, id: MemberId) -> Option<Term> {
         let standing = self.hosts.get(&id)?.up.as_ref()?.replica.standing();
         standing.leads.then_some(standing.term)
     }

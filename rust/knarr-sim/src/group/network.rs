@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{Disk, MemberId, Rng, SeededRng};
-use knarr_raft::{OpenError, Piece, SnapshotReceiver};
+use knarr_raft::{OpenError, SnapshotPiece, SnapshotReceiver};
 
 use super::{Event, Input, World};
 use crate::invariants::Verdict;
@@ -46,7 +46,7 @@ impl Network {
     }
 
     /// When a message that is sent at `now` arrives: never, once or several times.
-    pub fn arrivals(&mut self, from: MemberId, to: MemberId, now: u64) -> Vec<u64> {
+    pub fn arrival_times(&mut self, from: MemberId, to: MemberId, now: u64) -> Vec<u64> {
         let mut arrivals = Vec::new();
         if self.is_cut(from, to, now) || self.rng.chance(self.loss) {
             return arrivals;
@@ -62,7 +62,7 @@ impl Network {
 }
 
 /// A snapshot file in transfer.
-pub(super) struct Transfer {
+pub(super) struct SnapshotTransfer {
     pub from: MemberId,
     pub from_life: u64,
     pub to: MemberId,
@@ -89,7 +89,7 @@ impl World {
         transfer.to_life = Some(host.life);
         let disk: Arc<dyn Disk> = Arc::new(host.disk.process_handle());
         let end = (transfer.offset + piece_bytes).min(transfer.file.len());
-        let piece = Piece { offset: transfer.offset as u64, data: transfer.file.slice(transfer.offset..end) };
+        let piece = SnapshotPiece { offset: transfer.offset as u64, data: transfer.file.slice(transfer.offset..end) };
         transfer.offset = end;
         let incoming = transfer.incoming.take().map_or_else(|| SnapshotReceiver::new(disk), Ok);
         let taken = incoming.and_then(|mut incoming| Ok(incoming.write_piece(&piece)?.then_some(incoming)));
@@ -110,7 +110,7 @@ impl World {
             Ok(None) | Err(_) => self.finish_transfer(number, false),
         }
         if self.hosts[&to].disk.is_off() && self.hosts[&to].up.is_some() {
-            self.stop(to);
+            self.stop_process(to);
         }
         Ok(())
     }

@@ -10,9 +10,9 @@ use super::Verdict;
 
 /// The first digest that was reported for each applied index, and the member that reported it.
 #[derive(Debug, Default)]
-pub struct Agreement(BTreeMap<LogIndex, (u64, MemberId)>);
+pub struct AgreementChecker(BTreeMap<LogIndex, (u64, MemberId)>);
 
-impl Agreement {
+impl AgreementChecker {
     /// Checks that `member` has the same digest at index `applied` as all other members.
     pub fn check(&mut self, member: MemberId, applied: LogIndex, digest: u64) -> Verdict {
         let (known, other) = *self.0.entry(applied).or_insert((digest, member));
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn can_fail() {
-        let mut agreement = Agreement::default();
+        let mut agreement = AgreementChecker::default();
         assert!(agreement.check(MemberId(1), LogIndex(7), 1).is_ok());
         assert!(agreement.check(MemberId(2), LogIndex(8), 2).is_ok());
         assert!(agreement.check(MemberId(2), LogIndex(7), 1).is_ok());

@@ -10,9 +10,9 @@ use super::Verdict;
 
 /// The observed leader of each term.
 #[derive(Debug, Default)]
-pub struct Leaders(BTreeMap<Term, MemberId>);
+pub struct LeadersByTerm(BTreeMap<Term, MemberId>);
 
-impl Leaders {
+impl LeadersByTerm {
     /// Records that `member` leads in `term`, and checks that no other member did.
     pub fn check(&mut self, term: Term, member: MemberId) -> Verdict {
         let known = *self.0.entry(term).or_insert(member);
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn can_fail() {
-        let mut leaders = Leaders::default();
+        let mut leaders = LeadersByTerm::default();
         assert!(leaders.check(Term(1), MemberId(1)).is_ok());
         assert!(leaders.check(Term(2), MemberId(2)).is_ok());
         assert!(leaders.check(Term(1), MemberId(1)).is_ok());

@@ -12,7 +12,7 @@ use super::Verdict;
 
 /// Tracks the highest revision in any response so far.
 #[derive(Debug, Default)]
-pub struct Order {
+pub struct LinearizabilityChecker {
     told: Revision,
 }
 
@@ -20,7 +20,7 @@ pub struct Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationStart(Revision);
 
-impl Order {
+impl LinearizabilityChecker {
     /// Records the start of an operation.
     #[must_use]
     pub fn begin(&self) -> OperationStart {
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn can_fail() {
-        let mut order = Order::default();
+        let mut order = LinearizabilityChecker::default();
         let (early, write) = (order.begin(), order.begin());
         assert!(order.end(write, Revision(5), true).is_ok());
         let (late, another) = (order.begin(), order.begin());

@@ -11,13 +11,13 @@ use super::Verdict;
 
 /// The outcomes of all writes, by write id.
 #[derive(Debug, Default)]
-pub struct Outcomes {
+pub struct WriteOutcomes {
     happened: BTreeMap<u64, Revision>,
     acknowledged: BTreeMap<u64, Option<Revision>>,
     refused: BTreeSet<u64>,
 }
 
-impl Outcomes {
+impl WriteOutcomes {
     /// Records that a write was applied at `revision`. Fails if it was applied or refused before.
     pub fn record_applied(&mut self, write: u64, revision: Revision) -> Verdict {
         if let Some(before) = self.happened.insert(write, revision) {
@@ -30,12 +30,12 @@ impl Outcomes {
     }
 
     /// Records that a write was acknowledged, and at which revision.
-    pub fn acknowledge(&mut self, write: u64, revision: Option<Revision>) {
+    pub fn record_acknowledged(&mut self, write: u64, revision: Option<Revision>) {
         self.acknowledged.insert(write, revision);
     }
 
     /// Records that a write was refused. Fails if it was applied.
-    pub fn refuse(&mut self, write: u64) -> Verdict {
+    pub fn record_refused(&mut self, write: u64) -> Verdict {
         self.refused.insert(write);
         match self.happened.get(&write) {
             Some(revision) => Err(format!("write {write} happened at revision {revision} and was refused")),
@@ -58,7 +58,7 @@ impl Outcomes {
 
     /// The number of acknowledged writes so far.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub fn acknowledged_count(&self) -> u64 {
         self.acknowledged.len() as u64
     }
 }
@@ -69,17 +69,17 @@ mod tests {
 
     #[test]
     fn can_fail() {
-        let mut outcomes = Outcomes::default();
+        let mut outcomes = WriteOutcomes::default();
         assert!(outcomes.record_applied(1, Revision(2)).is_ok());
-        outcomes.acknowledge(1, Some(Revision(2)));
+        outcomes.record_acknowledged(1, Some(Revision(2)));
         assert!(outcomes.check().is_ok());
         assert!(outcomes.record_applied(1, Revision(3)).is_err(), "twice");
         assert!(outcomes.check().is_err(), "another revision than was told");
-        assert!(outcomes.refuse(1).is_err());
-        assert!(outcomes.refuse(2).is_ok());
+        assert!(outcomes.record_refused(1).is_err());
+        assert!(outcomes.record_refused(2).is_ok());
         assert!(outcomes.record_applied(2, Revision(4)).is_err());
-        let mut lost = Outcomes::default();
-        lost.acknowledge(3, None);
+        let mut lost = WriteOutcomes::default();
+        lost.record_acknowledged(3, None);
         assert!(lost.check().is_err());
     }
 }

@@ -90,7 +90,7 @@ fn key_fingerprint(key: &str) -> u64 {
 }
 
 #[inline]
-fn take(slot: &mut Slot) -> Slot {
+fn take_slot(slot: &mut Slot) -> Slot {
     std::mem::replace(slot, EMPTY)
 }
 
@@ -129,7 +129,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    pub(super) fn stored(text: &'t str) -> Self {
+    pub(super) fn for_stored_object(text: &'t str) -> Self {
         Reader { depth_max: STORED_DEPTH_MAX, ..Self::new(text) }
     }
 
@@ -142,7 +142,7 @@ impl<'t> Reader<'t> {
         let root = self.allocate_slot();
         self.read_value(&PathLink { parent: None, at: root, first: None })?;
         if self.peek_token().is_some() {
-            return Err(self.unexpected("after top-level value"));
+            return Err(self.unexpected_char_error("after top-level value"));
         }
         let (_, value) = self.slots.swap_remove(root);
         Ok(Document { value, duplicates: self.duplicates.paths, repeated: Vec::new() })
@@ -166,7 +166,7 @@ impl<'t> Reader<'t> {
 
     /// Builds Go's error for an unexpected character, or for an unexpected end of input.
     #[cold]
-    fn unexpected(&self, context: &str) -> Box<Error> {
+    fn unexpected_char_error(&self, context: &str) -> Box<Error> {
         let message = match self.peek() {
             None => "unexpected end of JSON input".to_owned(),
             Some(b) => format!("invalid character {} {context}", quote_char(b)),
@@ -203,18 +203,18 @@ impl<'t> Reader<'t> {
             Some(b't') => self.read_literal("true", Value::Bool(true))?,
             Some(b'f') => self.read_literal("false", Value::Bool(false))?,
             Some(b'n') => self.read_literal("null", Value::Null)?,
-            _ => return Err(self.unexpected("looking for beginning of value")),
+            _ => return Err(self.unexpected_char_error("looking for beginning of value")),
         };
         self.slots[trail.at].1 = value;
         Ok(())
     }
 
     /// Skips an object or array.
-    fn skip(&mut self) -> Result<()> {
+    fn skip_container(&mut self) -> Result<()> {
         let mut open = 0;
         loop {
             match self.peek_token() {
-                None => return Err(self.unexpected("")),
+                None => return Err(self.unexpected_char_error("")),
                 Some(b'"') => {
                     self.at += 1;
                     self.read_string()?;
@@ -252,12 +252,12 @@ impl<'t> Reader<'t> {
                 match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b']') => break,
-                    _ => return Err(self.unexpected("after array element")),
+                    _ => return Err(self.unexpected_char_error("after array element")),
                 }
             }
         }
         self.at += 1;
-        let items = self.slots[first..self.used].iter_mut().map(|slot| take(slot).1).collect();
+        let items = self.slots[first..self.used].iter_mut().map(|slot| take_slot(slot).1).collect();
         self.used = first;
         self.slots[trail.at].1 = Value::List(items);
         Ok(())
@@ -269,7 +269,7 @@ impl<'t> Reader<'t> {
         if self.peek_token() != Some(b'}') {
             loop {
                 if self.peek_token() != Some(b'"') {
-                    return Err(self.unexpected("looking for beginning of object key string"));
+                    return Err(self.unexpected_char_error("looking for beginning of object key string"));
                 }
                 self.at += 1;
                 let at = self.allocate_slot();
@@ -277,7 +277,7 @@ impl<'t> Reader<'t> {
                 let mark = key_fingerprint(&key);
                 write(&mut self.slots[at].0, &key);
                 if self.peek_token() != Some(b':') {
-                    return Err(self.unexpected("after object key"));
+                    return Err(self.unexpected_char_error("after object key"));
                 }
                 self.at += 1;
                 let here = PathLink { parent: Some(trail), at, first: None };
@@ -286,13 +286,13 @@ impl<'t> Reader<'t> {
                     && key == "managedFields"
                     && self.slots[trail.at].0 == "metadata"
                 {
-                    self.skip()?;
+                    self.skip_container()?;
                     self.slots[at] = EMPTY;
                     self.used = at;
                 } else {
                     self.read_value(&here)?;
                     if at - first >= SMALL_MAX || !map.is_empty() {
-                        self.move_into(&mut map, first, &here);
+                        self.move_fields_to_map(&mut map, first, &here);
                     } else if marks & mark != 0 {
                         self.merge_duplicate(first, &here);
                     }
@@ -301,13 +301,13 @@ impl<'t> Reader<'t> {
                 match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b'}') => break,
-                    _ => return Err(self.unexpected("after object key:value pair")),
+                    _ => return Err(self.unexpected_char_error("after object key:value pair")),
                 }
             }
         }
         self.at += 1;
         self.slots[trail.at].1 = if map.is_empty() {
-            let fields = self.slots[first..self.used].iter_mut().map(take).collect();
+            let fields = self.slots[first..self.used].iter_mut().map(take_slot).collect();
             self.used = first;
             Value::Map(Map::from_distinct(fields))
         } else {
@@ -330,12 +330,12 @@ impl<'t> Reader<'t> {
 
     /// Moves the fields of a large object into its map, whose index finds duplicates faster.
     #[cold]
-    fn move_into(&mut self, map: &mut Map, first: usize, newest: &PathLink<'_>) {
+    fn move_fields_to_map(&mut self, map: &mut Map, first: usize, newest: &PathLink<'_>) {
         self.merge_duplicate(first, newest);
         if map.contains_key(&self.slots[newest.at].0) {
             self.report_duplicate(newest);
         }
-        map.extend(self.slots[first..self.used].iter_mut().map(take));
+        map.extend(self.slots[first..self.used].iter_mut().map(take_slot));
         self.used = first;
     }
 
@@ -352,7 +352,7 @@ impl<'t> Reader<'t> {
     #[inline]
     fn read_string(&mut self) -> Result<Cow<'t, str>> {
         let start = self.at;
-        self.skip_plain();
+        self.skip_unescaped();
         if self.peek() != Some(b'"') {
             return self.read_escaped_string(start);
         }
@@ -373,17 +373,17 @@ impl<'t> Reader<'t> {
                     self.at += 1;
                     out.push(self.read_escape()?);
                 }
-                _ => return Err(self.unexpected("in string literal")),
+                _ => return Err(self.unexpected_char_error("in string literal")),
             }
             let from = self.at;
-            self.skip_plain();
+            self.skip_unescaped();
             out.push_str(&self.text[from..self.at]);
         }
     }
 
     /// Skips to the next byte in [`STOPS`], eight bytes at a time if possible.
     #[inline]
-    fn skip_plain(&mut self) {
+    fn skip_unescaped(&mut self) {
         let rest = &self.bytes[self.at..];
         let (words, tail) = rest.as_chunks::<8>();
         for (i, word) in words.iter().enumerate() {
@@ -412,7 +412,7 @@ impl<'t> Reader<'t> {
                 self.at += 1;
                 return self.read_unicode();
             }
-            _ => return Err(self.unexpected("in string escape code")),
+            _ => return Err(self.unexpected_char_error("in string escape code")),
         };
         self.at += 1;
         Ok(c)
@@ -441,7 +441,7 @@ impl<'t> Reader<'t> {
         let mut code = 0;
         for _ in 0..4 {
             let Some(digit) = self.peek().and_then(|b| (b as char).to_digit(16)) else {
-                return Err(self.unexpected("in \\u hexadecimal character escape"));
+                return Err(self.unexpected_char_error("in \\u hexadecimal character escape"));
             };
             code = code * 16 + digit;
             self.at += 1;
@@ -453,7 +453,9 @@ impl<'t> Reader<'t> {
         for (i, &expected) in word.as_bytes().iter().enumerate() {
             if self.peek() != Some(expected) {
                 debug_assert!(i > 0, "the first letter was looked at");
-                return Err(self.unexpected(&format!("in literal {word} (expecting {})", quote_char(expected))));
+                return Err(
+                    self.unexpected_char_error(&format!("in literal {word} (expecting {})", quote_char(expected)))
+                );
             }
             self.at += 1;
         }
@@ -462,7 +464,7 @@ impl<'t> Reader<'t> {
 
     fn skip_digits(&mut self, context: &str) -> Result<()> {
         if !matches!(self.peek(), Some(b'0'..=b'9')) {
-            return Err(self.unexpected(context));
+            return Err(self.unexpected_char_error(context));
         }
         while let Some(b'0'..=b'9') = self.peek() {
             self.at += 1;

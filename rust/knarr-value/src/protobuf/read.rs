@@ -46,7 +46,7 @@ impl Decoder<'_> {
             if set && !(f.elide_zero && !f.pointer && v.is_zero()) {
                 map.insert(f.name.clone(), sort_map_keys(f, v));
             } else if f.always {
-                map.insert(f.name.clone(), types.zero(f));
+                map.insert(f.name.clone(), types.zero_value(f));
             }
         }
         self.depth -= 1;
@@ -116,7 +116,7 @@ impl Decoder<'_> {
                 }
                 let value = match value {
                     Some(v) => v,
-                    None => self.types.zero(&Field::new("", (**inner).clone())),
+                    None => self.types.zero_value(&Field::new("", (**inner).clone())),
                 };
                 slot.make_map().insert(key, value);
             }

@@ -105,14 +105,14 @@ fn lists_are_put_together_from_encoded_items() {
         value!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "c", "resources": {}}]}, "status": {}});
     let item = encode(&TYPES, id("Pod"), &pod).unwrap();
     let meta = value!({"resourceVersion": "7"});
-    let mut built = list_head(&TYPES, &meta).unwrap();
+    let mut built = encode_list_meta(&TYPES, &meta).unwrap();
     for _ in 0..2 {
-        item_head(item.len(), &mut built);
+        write_item_header(item.len(), &mut built);
         built.extend_from_slice(&item);
     }
     let list = encode(&TYPES, id("PodList"), &value!({"metadata": meta, "items": [pod.clone(), pod]})).unwrap();
     assert_eq!(built, list);
-    let frame = watch_event("ADDED", &wrap("v1", "Pod", &item));
+    let frame = encode_watch_event("ADDED", &wrap("v1", "Pod", &item));
     assert_eq!(u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize, frame.len() - 4);
     let event = decode(&TYPES, id("WatchEvent"), &frame[4..]).unwrap();
     assert_eq!(event.str_at(&["type"]), "ADDED");
@@ -182,7 +182,7 @@ fn of_type(id: TypeId, depth: u32) -> BoxedStrategy<Value> {
                         map.insert(f.name.clone(), v);
                     }
                     None if f.always => {
-                        map.insert(f.name.clone(), TYPES.zero(f));
+                        map.insert(f.name.clone(), TYPES.zero_value(f));
                     }
                     None => {}
                 }

@@ -95,17 +95,17 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    fn expect(kind: u8, expected: u8) -> Result<()> {
+    fn expect_wire_type(kind: u8, expected: u8) -> Result<()> {
         if kind == expected { Ok(()) } else { Err(wire_error(format!("wrong wire type {kind}, expected {expected}"))) }
     }
 
     pub(super) fn read_integer(&mut self, kind: u8) -> Result<i64> {
-        Self::expect(kind, VARINT)?;
+        Self::expect_wire_type(kind, VARINT)?;
         Ok(self.read_varint()? as i64)
     }
 
     pub(super) fn read_double(&mut self, kind: u8) -> Result<f64> {
-        Self::expect(kind, FIXED64)?;
+        Self::expect_wire_type(kind, FIXED64)?;
         let raw = self.take(8)?;
         let mut eight = [0; 8];
         eight.copy_from_slice(raw);
@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn read_bytes(&mut self, kind: u8) -> Result<&'a [u8]> {
-        Self::expect(kind, LENGTH)?;
+        Self::expect_wire_type(kind, LENGTH)?;
         let n = self.read_varint()?;
         self.take(usize::try_from(n).map_err(|_| wire_error("unexpected EOF"))?)
     }

@@ -41,11 +41,11 @@ impl FieldSelector {
     ///
     /// Errors: [`Error::FieldSelector`] with the message of fields.ParseSelector.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut parts = split(text);
+        let mut parts = split_terms(text);
         parts.sort_unstable();
         let mut terms = Vec::new();
         for part in parts.into_iter().filter(|p| !p.is_empty()) {
-            let Some(at) = part.find(['!', '=']).and_then(|from| operator_at(part, from)) else {
+            let Some(at) = part.find(['!', '=']).and_then(|from| find_operator(part, from)) else {
                 return Err(selector_error(format!("invalid selector: '{text}'; can't understand '{part}'")));
             };
             let (from, length, op) = at;
@@ -73,13 +73,13 @@ impl FieldSelector {
     }
 
     /// The value that a field must have, for a lookup in an index.
-    pub fn requires_equal(&self, field: &str) -> Option<&str> {
+    pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.op == FieldOp::Equals && t.field == field).map(|t| t.value.as_str())
     }
 }
 
 /// The first operator at or after a position: (position, length, operator).
-fn operator_at(part: &str, from: usize) -> Option<(usize, usize, FieldOp)> {
+fn find_operator(part: &str, from: usize) -> Option<(usize, usize, FieldOp)> {
     (from..part.len()).filter(|&i| part.is_char_boundary(i)).find_map(|i| {
         let rest = &part[i..];
         if rest.starts_with("!=") {
@@ -95,7 +95,7 @@ fn operator_at(part: &str, from: usize) -> Option<(usize, usize, FieldOp)> {
 }
 
 /// Split at commas without a preceding backslash.
-fn split(text: &str) -> Vec<&str> {
+fn split_terms(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
     for (i, c) in text.char_indices() {
         match c {

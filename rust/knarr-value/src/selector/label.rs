@@ -78,7 +78,7 @@ impl Requirement {
         use Operator::{DoesNotExist, DoubleEquals, Equals, Exists, GreaterThan, In, LessThan, NotEquals, NotIn};
         let key = key.into();
         let mut errors = Vec::new();
-        let sentences = formats::qualified_name(&key);
+        let sentences = formats::validate_qualified_name(&key);
         if !sentences.is_empty() {
             errors.push(format!("key: Invalid value: {}: {}", quote(&key), sentences.join("; ")));
         }
@@ -104,7 +104,7 @@ impl Requirement {
             }
         }
         for (i, v) in values.iter().enumerate() {
-            let sentences = formats::label_value(v);
+            let sentences = formats::validate_label_value(v);
             if !sentences.is_empty() {
                 errors.push(format!("values[{i}][{key}]: Invalid value: {}: {}", quote(v), sentences.join("; ")));
             }
@@ -240,7 +240,7 @@ impl LabelSelector {
 
     /// The required label values, if the selector consists only of equalities, so that an index can be used. Otherwise
     /// None.
-    pub fn requires_equal(&self) -> Option<Vec<(Str, Str)>> {
+    pub fn required_labels(&self) -> Option<Vec<(Str, Str)>> {
         if self.nothing {
             return None;
         }

@@ -23,7 +23,7 @@ enum Token {
     Open,
 }
 
-fn token_of(text: &str) -> Option<Token> {
+fn keyword_token(text: &str) -> Option<Token> {
     Some(match text {
         ")" => Token::Close,
         "," => Token::Comma,
@@ -40,11 +40,11 @@ fn token_of(text: &str) -> Option<Token> {
     })
 }
 
-fn is_special(b: u8) -> bool {
+fn is_symbol_byte(b: u8) -> bool {
     b"=!(),><".contains(&b)
 }
 
-fn scan(text: &str) -> Vec<(Token, String)> {
+fn tokenize(text: &str) -> Vec<(Token, String)> {
     let bytes = text.as_bytes();
     let (mut items, mut at) = (Vec::new(), 0);
     loop {
@@ -57,10 +57,10 @@ fn scan(text: &str) -> Vec<(Token, String)> {
             return items;
         }
         let start = at;
-        if is_special(bytes[at]) {
+        if is_symbol_byte(bytes[at]) {
             let mut last = None;
-            while at < bytes.len() && is_special(bytes[at]) {
-                match token_of(&text[start..=at]) {
+            while at < bytes.len() && is_symbol_byte(bytes[at]) {
+                match keyword_token(&text[start..=at]) {
                     Some(token) => last = Some((token, text[start..=at].to_owned())),
                     None if last.is_some() => break,
                     None => {}
@@ -71,11 +71,11 @@ fn scan(text: &str) -> Vec<(Token, String)> {
                 last.unwrap_or_else(|| (Token::Error, format!("error expected: keyword found '{}'", &text[start..at]))),
             );
         } else {
-            while at < bytes.len() && bytes[at] != 0 && !is_special(bytes[at]) && !b" \t\r\n".contains(&bytes[at]) {
+            while at < bytes.len() && bytes[at] != 0 && !is_symbol_byte(bytes[at]) && !b" \t\r\n".contains(&bytes[at]) {
                 at += 1;
             }
             let word = &text[start..at];
-            items.push((token_of(word).unwrap_or(Token::Identifier), word.to_owned()));
+            items.push((keyword_token(word).unwrap_or(Token::Identifier), word.to_owned()));
         }
     }
 }
@@ -101,7 +101,7 @@ impl LabelSelector {
 }
 
 fn parse_requirements(text: &str) -> Result<Vec<Requirement>> {
-    let mut p = Parser { items: scan(text), at: 0 };
+    let mut p = Parser { items: tokenize(text), at: 0 };
     let mut out = Vec::new();
     loop {
         let (token, literal) = p.peek();
@@ -155,7 +155,7 @@ impl Parser {
         if token != Token::Identifier {
             return Err(unexpected_token(&key, "identifier"));
         }
-        let sentences = formats::qualified_name(&key);
+        let sentences = formats::validate_qualified_name(&key);
         if !sentences.is_empty() {
             let message = format!("<nil>: Invalid value: {}: {}", quote(&key), sentences.join("; "));
             return Err(Error::LabelSelector(message));

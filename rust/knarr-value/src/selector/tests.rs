@@ -91,7 +91,7 @@ fn object_form() {
         value!({"matchLabels": {"app": "web"}, "matchExpressions": [{"key": "n", "operator": "In", "values": ["5"]}]});
     let s = LabelSelector::from_value(&selector).unwrap();
     assert!(s.matches(&labels(&[("app", "web"), ("n", "5")])) && !s.matches(&labels(&[("app", "web")])));
-    assert_eq!(s.requires_equal(), Some(labels(&[("app", "web"), ("n", "5")])));
+    assert_eq!(s.required_labels(), Some(labels(&[("app", "web"), ("n", "5")])));
     assert!(LabelSelector::from_value(&value!(null)).unwrap().is_nothing());
     assert!(LabelSelector::from_value(&value!({})).unwrap().is_everything());
     let bad = |e: crate::Value| LabelSelector::from_value(&value!({"matchExpressions": [e]})).unwrap_err().to_string();
@@ -106,7 +106,7 @@ fn object_form() {
 fn field_selectors() {
     let s = FieldSelector::parse(r"status.phase!=Running,,metadata.name==a\,b").unwrap();
     assert_eq!(s.to_string(), r"metadata.name=a\,b,status.phase!=Running");
-    assert_eq!(s.requires_equal("metadata.name"), Some("a,b"));
+    assert_eq!(s.required_value("metadata.name"), Some("a,b"));
     assert!(s.matches(|f| if f == "metadata.name" { Some("a,b".into()) } else { None }));
     assert!(!s.matches(|f| Some(if f == "metadata.name" { "a,b" } else { "Running" }.into())));
     assert!(FieldSelector::parse("").unwrap().is_everything());
@@ -132,7 +132,7 @@ proptest! {
     #[test]
     fn any_field_value_survives_escaping(v in ".*") {
         let s = FieldSelector::parse(&format!("a={}", escape_value(&v))).unwrap();
-        prop_assert_eq!(s.requires_equal("a"), Some(v.as_str()));
+        prop_assert_eq!(s.required_value("a"), Some(v.as_str()));
     }
 
     #[test]

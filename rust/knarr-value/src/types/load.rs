@@ -41,11 +41,11 @@ pub(super) fn parse_table(bytes: &[u8]) -> Result<TypeTable> {
             )));
         }
     }
-    let types = list(&document, "types")?.iter().map(parse_type).collect::<Result<Vec<_>>>()?;
+    let types = list_field(&document, "types")?.iter().map(parse_type).collect::<Result<Vec<_>>>()?;
     TypeTable::build(None, types)
 }
 
-fn list<'a>(v: &'a Value, key: &str) -> Result<&'a [Value]> {
+fn list_field<'a>(v: &'a Value, key: &str) -> Result<&'a [Value]> {
     match v.get(key) {
         None => Ok(&[]),
         Some(Value::List(items)) => Ok(items),
@@ -53,11 +53,11 @@ fn list<'a>(v: &'a Value, key: &str) -> Result<&'a [Value]> {
     }
 }
 
-fn text<'a>(v: &'a Value, key: &str) -> Result<&'a str> {
+fn string_field<'a>(v: &'a Value, key: &str) -> Result<&'a str> {
     v.get(key).and_then(Value::as_str).ok_or_else(|| table_error(format!("{key} is not a string")))
 }
 
-fn flag(v: &Value, key: &str) -> bool {
+fn flag_field(v: &Value, key: &str) -> bool {
     v.get(key).is_some_and(|v| !v.is_zero())
 }
 
@@ -67,13 +67,13 @@ fn to_str(v: &Value) -> Result<Str> {
 
 fn parse_type(v: &Value) -> Result<Type> {
     let mut t = Type {
-        name: text(v, "n")?.into(),
-        fields: list(v, "f")?.iter().map(parse_field).collect::<Result<_>>()?,
-        wire: list(v, "w")?.iter().map(parse_wire_item).collect::<Result<_>>()?,
-        atomic: flag(v, "a"),
+        name: string_field(v, "n")?.into(),
+        fields: list_field(v, "f")?.iter().map(parse_field).collect::<Result<_>>()?,
+        wire: list_field(v, "w")?.iter().map(parse_wire_item).collect::<Result<_>>()?,
+        atomic: flag_field(v, "a"),
         ..Type::default()
     };
-    for kind in list(v, "k")? {
+    for kind in list_field(v, "k")? {
         let [group, version, kind] = kind.as_list().unwrap_or(&[]) else {
             return Err(table_error(format!("kinds of {}", t.name)));
         };
@@ -83,15 +83,15 @@ fn parse_type(v: &Value) -> Result<Type> {
 }
 
 fn parse_field(v: &Value) -> Result<Field> {
-    let mut f = Field::new(text(v, "n")?, parse_shape(text(v, "s")?)?);
+    let mut f = Field::new(string_field(v, "n")?, parse_shape(string_field(v, "s")?)?);
     f.number =
         v.get("p").map_or(Some(0), |n| u32::try_from(n.as_i64()?).ok()).ok_or_else(|| table_error("field number"))?;
-    f.required = flag(v, "r");
-    f.elide_zero = flag(v, "e");
-    f.pointer = flag(v, "x");
-    f.always = flag(v, "z");
-    f.wrapped = flag(v, "i");
-    f.map_atomic = flag(v, "a");
+    f.required = flag_field(v, "r");
+    f.elide_zero = flag_field(v, "e");
+    f.pointer = flag_field(v, "x");
+    f.always = flag_field(v, "z");
+    f.wrapped = flag_field(v, "i");
+    f.map_atomic = flag_field(v, "a");
     f.default = v.get("d").cloned();
     f.list = match v.get("l").map(|l| l.as_str()) {
         None => ListType::None,
@@ -100,7 +100,7 @@ fn parse_field(v: &Value) -> Result<Field> {
         Some(Some("map")) => ListType::Map,
         Some(other) => return Err(table_error(format!("list type {other:?}"))),
     };
-    f.keys = list(v, "k")?.iter().map(to_str).collect::<Result<_>>()?;
+    f.keys = list_field(v, "k")?.iter().map(to_str).collect::<Result<_>>()?;
     f.patch = match v.get("ps").map(|l| l.as_str()) {
         None => PatchStrategy::Default,
         Some(Some("merge")) => PatchStrategy::Merge,

@@ -98,7 +98,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// Skips the rest of the line if it has only blanks or a comment. Returns false if it has anything else.
-    pub fn skip_empty_rest(&mut self) -> bool {
+    pub fn skip_blank_line_end(&mut self) -> bool {
         let mut ahead = self.clone();
         ahead.take_while(is_blank);
         if ahead.peek() == '#' {

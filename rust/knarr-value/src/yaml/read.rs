@@ -38,7 +38,7 @@ impl Node {
         for step in path {
             let found = match (step, &node.content) {
                 (Step::Index(index), Content::Sequence(items)) => items.get(*index).map(|item| (item, item)),
-                (Step::Key(key), _) => node.entry(key),
+                (Step::Key(key), _) => node.find_entry(key),
                 _ => None,
             };
             let Some((start, child)) = found else { break };
@@ -48,11 +48,11 @@ impl Node {
     }
 
     /// Finds the last mapping entry with the key `name`, following merge keys.
-    fn entry(&self, name: &str) -> Option<(&Node, &Node)> {
+    fn find_entry(&self, name: &str) -> Option<(&Node, &Node)> {
         let Content::Mapping(entries) = &self.content else { return None };
         entries.iter().rev().find_map(|(key, value)| match &key.content {
-            _ if key.is_merge_key() => value.merge_sources().iter().find_map(|source| source.entry(name)),
-            Content::Scalar { text, .. } if text == name || key.key().is_ok_and(|key| key == name) => {
+            _ if key.is_merge_key() => value.merge_sources().iter().find_map(|source| source.find_entry(name)),
+            Content::Scalar { text, .. } if text == name || key.to_map_key().is_ok_and(|key| key == name) => {
                 Some((key, value))
             }
             _ => None,
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Converts a key to a string, like sigs.k8s.io/yaml.
-    fn key(&self) -> Result<Str, Error> {
+    fn to_map_key(&self) -> Result<Str, Error> {
         let Content::Scalar { text, plain } = &self.content else {
             return Err(self.error("invalid map key: a value that begins with `{` or `[` needs quotes to be text"));
         };
@@ -96,7 +96,7 @@ impl Node {
             Value::Null => Err(self.error("unsupported map key of type: null")),
             // Keep an integer beyond 63 bits as text, because a float would lose digits. Kubernetes rejects it.
             Value::Float(_) if !is_float() => Ok(text.clone()),
-            key => Ok(key.as_f64().filter(|_| is_float()).map_or_else(|| key.to_string(), float_key).into()),
+            key => Ok(key.as_f64().filter(|_| is_float()).map_or_else(|| key.to_string(), format_float_key).into()),
         }
     }
 }
@@ -139,7 +139,7 @@ impl Reader {
                 }
                 continue;
             }
-            let key = key_node.key()?;
+            let key = key_node.to_map_key()?;
             self.path.push(Step::Key(key.clone()));
             let replaced = map.insert(key.clone(), self.read_value(node)?).is_some();
             if written.as_mut().map_or(replaced, |written| !written.insert(key.clone())) {
@@ -166,7 +166,7 @@ fn path_text(path: &[Step]) -> String {
 }
 
 /// Formats a float key like Go's `%g` for a float32.
-fn float_key(key: f64) -> String {
+fn format_float_key(key: f64) -> String {
     let key = key as f32;
     let scientific = format!("{key:e}");
     match scientific.split_once('e').and_then(|(digits, exponent)| Some((digits, exponent.parse::<i32>().ok()?))) {
@@ -178,14 +178,14 @@ fn float_key(key: f64) -> String {
 
 fn resolve_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
     let (tag, fits): (&str, fn(&Value) -> bool) = match tag {
-        None if plain => return resolve(text),
+        None if plain => return resolve_plain_scalar(text),
         Some("binary") => return decode_binary(text),
         Some(tag @ "bool") => (tag, |value| matches!(value, Value::Bool(_))),
         Some(tag @ "null") => (tag, Value::is_null),
         Some(tag @ ("int" | "float")) => (tag, |value| value.as_f64().is_some()),
         _ => return Ok(text.into()),
     };
-    let value = resolve(text)?;
+    let value = resolve_plain_scalar(text)?;
     if fits(&value) && (tag != "int" || parse_integer(&text.replace('_', "")).is_some()) {
         Ok(value)
     } else {
@@ -217,7 +217,7 @@ fn non_finite_name(text: &str) -> Option<&'static str> {
 }
 
 /// Infers the value of an unquoted scalar, like go-yaml v2's `resolve` followed by a round trip through JSON.
-pub(super) fn resolve(text: &str) -> Result<Value, String> {
+pub(super) fn resolve_plain_scalar(text: &str) -> Result<Value, String> {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
             return Ok(Value::Bool(true));
@@ -236,7 +236,7 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
     }
     let first = text.as_bytes()[0];
     let number = match first {
-        b'.' if separates_digits(text) => parse_float(&text.replace('_', "")),
+        b'.' if has_valid_underscores(text) => parse_float(&text.replace('_', "")),
         b'+' | b'-' | b'0'..=b'9' => {
             let bare = text.replace('_', "");
             parse_integer(&bare).or_else(|| parse_float(&bare))
@@ -247,7 +247,7 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
 }
 
 /// Whether each underscore is between two digits.
-fn separates_digits(text: &str) -> bool {
+fn has_valid_underscores(text: &str) -> bool {
     let is_digit = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
     text.match_indices('_').all(|(at, _)| at > 0 && is_digit(at - 1) && is_digit(at + 1))
 }

@@ -5,14 +5,14 @@ use crate::{Error, Str};
 
 /// The line breaks between two pieces of a scalar.
 #[derive(Default)]
-struct Breaks {
+struct LineBreaks {
     /// The break that ends the previous line of text.
     first: Option<char>,
     /// The breaks of the empty lines that follow.
     empty_lines: String,
 }
 
-impl Breaks {
+impl LineBreaks {
     fn add(&mut self, line_break: char) {
         match self.first {
             None => self.first = Some(line_break),
@@ -38,7 +38,7 @@ impl Breaks {
 /// Reads an unquoted scalar and the whitespace after it. Also returns whether that whitespace has a line break.
 pub(super) fn read_plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
     let indent = parent.map_or(0, |column| column + 1);
-    let (mut text, mut blanks, mut breaks) = (Str::default(), "", Breaks::default());
+    let (mut text, mut blanks, mut breaks) = (Str::default(), "", LineBreaks::default());
     while !cursor.at_document_marker() && cursor.peek() != '#' {
         let word = read_plain_word(cursor, in_flow);
         if word.is_empty() {
@@ -55,7 +55,7 @@ pub(super) fn read_plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow
             cursor.take_while(|c| c == ' ');
             let (mark, is_tab) = (cursor.mark, cursor.peek() == '\t');
             cursor.take_while(is_blank);
-            if is_tab && mark.column < indent && !in_flow && !cursor.clone().skip_empty_rest() {
+            if is_tab && mark.column < indent && !in_flow && !cursor.clone().skip_blank_line_end() {
                 return Err(mark.error("found a tab character that violates indentation"));
             }
         }
@@ -116,8 +116,8 @@ pub(super) fn read_quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
     }
 }
 
-fn read_breaks_in_quotes(cursor: &mut Cursor<'_>) -> Breaks {
-    let mut breaks = Breaks::default();
+fn read_breaks_in_quotes(cursor: &mut Cursor<'_>) -> LineBreaks {
+    let mut breaks = LineBreaks::default();
     loop {
         cursor.take_while(is_blank);
         let Some(line_break) = cursor.take_break() else { return breaks };
@@ -182,12 +182,12 @@ pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Resu
             _ => break,
         }
     }
-    if !cursor.skip_empty_rest() {
+    if !cursor.skip_blank_line_end() {
         return Err(cursor.mark.error("did not find expected comment or line break"));
     }
     cursor.take_break();
 
-    let mut breaks = Breaks::default();
+    let mut breaks = LineBreaks::default();
     let deepest = skip_indentation(cursor, indent.unwrap_or(usize::MAX), &mut breaks);
     let indent = indent.unwrap_or_else(|| deepest.max(parent.unwrap_or(0) + 1));
     let (mut text, mut last_folds) = (Str::default(), false);
@@ -200,7 +200,7 @@ pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Resu
         }
         last_folds = folds;
         text.push_str(cursor.take_while(|_| true));
-        breaks = Breaks { first: cursor.take_break(), empty_lines: String::new() };
+        breaks = LineBreaks { first: cursor.take_break(), empty_lines: String::new() };
         skip_indentation(cursor, indent, &mut breaks);
     }
     if cursor.peek() == '\t' {
@@ -215,7 +215,7 @@ pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Resu
 }
 
 /// Skips empty lines and up to `indent` spaces of the next line. Returns the deepest indentation skipped.
-fn skip_indentation(cursor: &mut Cursor<'_>, indent: usize, breaks: &mut Breaks) -> usize {
+fn skip_indentation(cursor: &mut Cursor<'_>, indent: usize, breaks: &mut LineBreaks) -> usize {
     let mut deepest = 0;
     loop {
         while cursor.mark.column < indent && cursor.peek() == ' ' {

@@ -91,7 +91,7 @@ impl<'t> Tokens<'t> {
     }
 
     pub fn peek(&mut self) -> Result<(&Token<'t>, Mark), Error> {
-        while self.queue.front().is_none_or(|next| next.may_be_key && self.may_end_key(next.mark)) {
+        while self.queue.front().is_none_or(|next| next.may_be_key && self.is_within_key_range(next.mark)) {
             self.scan()?;
         }
         let outermost = self.outer.first().unwrap_or(&self.candidate);
@@ -117,7 +117,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// Whether a colon here could belong to a key that begins at `mark`.
-    fn may_end_key(&self, mark: Mark) -> bool {
+    fn is_within_key_range(&self, mark: Mark) -> bool {
         mark.line == self.cursor.mark.line && self.cursor.mark.chars <= mark.chars + KEY_CHARS_MAX
     }
 
@@ -213,8 +213,8 @@ impl<'t> Tokens<'t> {
                 self.key_allowed = true;
                 Token::Open(self.cursor.take())
             }
-            '&' => Token::Anchor(self.scan_name()?),
-            '*' => Token::Alias(self.scan_name()?),
+            '&' => Token::Anchor(self.scan_anchor_name()?),
+            '*' => Token::Alias(self.scan_anchor_name()?),
             '!' => Token::Tag(self.scan_tag()?),
             '\'' | '"' => Token::Scalar { text: scalars::read_quoted(&mut self.cursor)?, plain: false },
             _ => {
@@ -230,7 +230,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// Scans the name after `&` or `*`. Names that go-yaml rejects are read by the rules of YAML 1.2.
-    fn scan_name(&mut self) -> Result<&'t str, Error> {
+    fn scan_anchor_name(&mut self) -> Result<&'t str, Error> {
         self.cursor.take();
         let start = self.cursor.clone();
         let mut name = self.cursor.take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
@@ -261,7 +261,7 @@ impl<'t> Tokens<'t> {
             if self.cursor.mark.column == 0 && self.indents.is_empty() {
                 self.cursor.rest = self.cursor.rest.trim_start_matches('\u{feff}');
             }
-            if !self.cursor.skip_empty_rest() {
+            if !self.cursor.skip_blank_line_end() {
                 break;
             }
             if self.cursor.take_break().is_none() {
@@ -282,14 +282,15 @@ impl<'t> Tokens<'t> {
 
     /// Called at a colon: turns the key candidate into a key. Returns false if there is no valid candidate.
     fn confirm_key(&mut self) -> bool {
-        let Some(key) = self.candidate.filter(|key| self.may_end_key(key.mark) && key.number >= self.taken) else {
+        let Some(key) = self.candidate.filter(|key| self.is_within_key_range(key.mark) && key.number >= self.taken)
+        else {
             return false;
         };
         self.candidate = None;
         let at = key.number - self.taken;
         self.queue[at].may_be_key = false;
         self.queue.insert(at, QueuedToken { token: Token::Key, mark: key.mark, may_be_key: false });
-        if self.indent_to(key.mark.column) {
+        if self.push_indent_if_deeper(key.mark.column) {
             self.queue.insert(at, QueuedToken { token: Token::BlockMapping, mark: key.mark, may_be_key: false });
         }
         true
@@ -307,7 +308,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// Pushes `column` as a new indentation level if it is deeper than the current level. Returns true if so.
-    fn indent_to(&mut self, column: usize) -> bool {
+    fn push_indent_if_deeper(&mut self, column: usize) -> bool {
         let deeper = !self.in_flow() && self.indents.last() < Some(&column);
         if deeper {
             self.indents.push(column);
@@ -321,7 +322,7 @@ impl<'t> Tokens<'t> {
         if !self.in_flow() && !self.key_allowed {
             return Err(mark.error(format!("{what} are not allowed in this context")));
         }
-        if self.indent_to(mark.column) {
+        if self.push_indent_if_deeper(mark.column) {
             self.push(token, mark);
         }
         Ok(())

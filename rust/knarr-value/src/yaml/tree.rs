@@ -134,7 +134,7 @@ impl<'t> Parser<'t> {
         loop {
             match self.tokens.peek()? {
                 (&Token::Anchor(name), _) if anchor.is_none() => anchor = Some(name),
-                (&Token::Tag(written), mark) if tag.is_none() => tag = Some(Arc::new(self.full_tag(written, mark)?)),
+                (&Token::Tag(written), mark) if tag.is_none() => tag = Some(Arc::new(self.expand_tag(written, mark)?)),
                 _ => break,
             }
             self.tokens.take()?;
@@ -185,7 +185,7 @@ impl<'t> Parser<'t> {
         if depth > DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
     }
 
-    fn full_tag(&mut self, written: &str, mark: Mark) -> Result<String, Error> {
+    fn expand_tag(&mut self, written: &str, mark: Mark) -> Result<String, Error> {
         if let Some(verbatim) = written.strip_prefix('<') {
             return verbatim
                 .strip_suffix('>')

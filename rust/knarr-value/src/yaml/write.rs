@@ -1,6 +1,6 @@
 //! Writes JSON values as YAML, with the same output as go-yaml v2.
 
-use super::read::resolve;
+use super::read::resolve_plain_scalar;
 use crate::Value;
 use std::cmp::Ordering;
 
@@ -247,7 +247,7 @@ fn allowed_styles(s: &str) -> (bool, bool, bool) {
 
 fn write_string(s: &str, indent: usize, key: bool, out: &mut String) {
     let (plain, single, literal) = allowed_styles(s);
-    let known = !matches!(resolve(s), Ok(Value::Str(_))) || s == "<<" || is_base60(s) || is_timestamp(s);
+    let known = !matches!(resolve_plain_scalar(s), Ok(Value::Str(_))) || s == "<<" || is_base60(s) || is_timestamp(s);
     if s.contains('\n') {
         if literal && !key { write_literal_block(s, indent, out) } else { write_double_quoted(s, indent, key, out) }
     } else if known {
@@ -263,13 +263,13 @@ fn write_string(s: &str, indent: usize, key: bool, out: &mut String) {
     }
 }
 
-fn column(out: &str) -> usize {
+fn current_column(out: &str) -> usize {
     out.rsplit('\n').next().map_or(0, |line| line.chars().count())
 }
 
 /// Writes a single-line string, wrapping it at single spaces once a line exceeds [`WIDTH`].
 fn write_folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
-    let mut at = column(out);
+    let mut at = current_column(out);
     let mut last = '\n';
     let mut chars = s.char_indices().peekable();
     while let Some((i, c)) = chars.next() {
@@ -308,7 +308,7 @@ fn write_literal_block(s: &str, indent: usize, out: &mut String) {
 
 fn write_double_quoted(s: &str, indent: usize, key: bool, out: &mut String) {
     out.push('"');
-    let mut at = column(out);
+    let mut at = current_column(out);
     let chars: Vec<char> = s.chars().collect();
     let mut blank = false;
     for (i, &c) in chars.iter().enumerate() {

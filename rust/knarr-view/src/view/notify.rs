@@ -90,12 +90,12 @@ impl View {
             if self.subscriptions[at].ended {
                 continue;
             }
-            let keys = self.keys(record, &self.subscriptions[at].mapping);
+            let keys = self.map_to_keys(record, &self.subscriptions[at].mapping);
             self.subscriptions[at].pending.extend(keys);
         }
     }
 
-    fn keys(&self, record: &Record, mapping: &Mapping) -> Vec<String> {
+    fn map_to_keys(&self, record: &Record, mapping: &Mapping) -> Vec<String> {
         let namespace = || self.namespace(record);
         match mapping {
             Mapping::Containing { slot, text }

@@ -67,10 +67,10 @@ impl WakeQueue {
     /// Wakes one batch per poll, until dropped. Only one such future may run at a time.
     pub async fn pace(&self) {
         let _rest = PacerGuard(self);
-        poll_fn(|cx| self.wake_portion(cx)).await
+        poll_fn(|cx| self.wake_batch(cx)).await
     }
 
-    fn wake_portion(&self, cx: &Context<'_>) -> Poll<()> {
+    fn wake_batch(&self, cx: &Context<'_>) -> Poll<()> {
         let mut queue = self.0.lock();
         queue.pacer = Some(cx.waker().clone());
         let count = queue.sleepers.len().min(WAKE_BATCH);

@@ -7,7 +7,7 @@ use knarr_base::Revision;
 use knarr_store::{KeySpace, StoreError};
 
 use super::{Backlog, Events, Watcher};
-use crate::class::{Key, Selection, States};
+use crate::class::{DecodedChange, Key, Selection};
 use crate::event::{Entry, Kind};
 use crate::hub::State;
 use crate::replays::Replay;
@@ -32,17 +32,17 @@ impl Watcher {
             // Events of `last` itself are checked again if some of that revision may be missing.
             let sent = if history.is_none() { self.last_count } else { 0 };
             let from = if sent > 0 { Revision(self.last.0.saturating_sub(1)) } else { reached };
-            let (start, end, floor) = (state.ring.position_after(from), state.ring.end(), state.ring.floor());
+            let (start, end, floor) = (state.ring.position_after(from), state.ring.end_position(), state.ring.floor());
             let candidates = start.map(|start| self.candidates(&mut state, start));
             let class = state.classes.get_mut(self.class);
             let (selection, narrow, shared) = (class.selection.clone(), class.is_narrow(), class.is_shared());
             if let Some((start, candidates)) = start.zip(candidates) {
-                let joined = class.end();
+                let joined = class.end_position();
                 class.advance(self.position, joined);
                 self.position = joined;
                 // Unlock before matching: selectors can be slow, and every write waits for this lock.
                 drop(state);
-                let events = self.matching(candidates, &selection);
+                let events = self.match_candidates(candidates, &selection);
                 let mut positions: VecDeque<_> = events.iter().map(|(position, _, kind)| (*position, *kind)).collect();
                 if shared && !narrow && start < end {
                     let mut state = resource.state.lock();
@@ -64,10 +64,10 @@ impl Watcher {
                 resource.load_history(&self.shared, from);
                 continue;
             }
-            if narrow && self.shared.seen().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
+            if narrow && self.shared.seen_revision().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
                 return Err(floor);
             }
-            let (entries, newest) = self.history(&selection, (!narrow).then_some(floor))?;
+            let (entries, newest) = self.read_history(&selection, (!narrow).then_some(floor))?;
             // The ring may have dropped events while we read; then read again, from a later position.
             history = Some(entries);
             reached = newest;
@@ -90,15 +90,15 @@ impl Watcher {
             let found = ring.range(range).filter(move |(_, entry)| is_in(entry));
             found.map(|(position, entry)| (position, Arc::clone(entry), None))
         };
-        let Some(matched) = &class.matched else { return unknown(start..ring.end()).collect() };
+        let Some(matched) = &class.matched else { return unknown(start..ring.end_position()).collect() };
         let (covered, known) = matched.since(start);
         let known = known.filter_map(|(position, kind)| at(*position, Some(*kind)));
-        unknown(start..covered.start).chain(known).chain(unknown(covered.end..ring.end())).collect()
+        unknown(start..covered.start).chain(known).chain(unknown(covered.end..ring.end_position())).collect()
     }
 
-    fn matching(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<Entry>, Kind)> {
+    fn match_candidates(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<Entry>, Kind)> {
         let prefix = self.resource.prefix.len();
-        let effect = |entry: &Entry| States::new(entry).transition(Key::parse(&entry.key[prefix..]), selection);
+        let effect = |entry: &Entry| DecodedChange::new(entry).transition(Key::parse(&entry.key[prefix..]), selection);
         let event = |(position, entry, known): Candidate| {
             let kind = known.or_else(|| effect(&entry))?;
             Some((position, entry, kind))
@@ -108,22 +108,23 @@ impl Watcher {
 
     /// Reads this watcher's events after `last` from the store's history, and the revision up to which they are
     /// complete. With `share_to`, reuses another watcher's replay if it reaches that revision.
-    fn history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
+    fn read_history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
         let (store, prefix) = (&self.shared.store, &self.resource.prefix);
         // Read the hub's revision first, so that the history is complete up to that revision.
-        let newest = self.shared.seen();
+        let newest = self.shared.seen_revision();
         let from = Revision(self.last.0 + u64::from(self.last_count == 0));
         let read = || {
             let events =
                 store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
                     let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
-                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
+                    let kind =
+                        DecodedChange::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
                     Some((Arc::new(entry), kind))
                 });
             Ok(Replay { from, to: newest, events: events.collect() })
         };
         let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
-            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.second(), read),
+            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.now_seconds(), read),
             None => read().map(Arc::new),
         };
         let replay = match replay {

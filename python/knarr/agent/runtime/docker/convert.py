@@ -80,8 +80,8 @@ def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine:
     return {
         "Image": image,
         "Hostname": spec.hostname,
-        "User": _user(spec.security),
-        "Labels": _labels(SANDBOX, facts, spec.labels, spec.annotations),
+        "User": _format_user(spec.security),
+        "Labels": _encode_labels(SANDBOX, facts, spec.labels, spec.annotations),
         "HostConfig": {
             "NetworkMode": "host" if shared.host_network else "none",
             "IpcMode": "host" if shared.host_ipc else "shareable",
@@ -91,7 +91,7 @@ def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine:
             "Sysctls": dict(spec.sysctls),
             "OomScoreAdj": max(SANDBOX_OOM_SCORE, machine.oom_score_min),
             "CpuShares": 2,
-            "SecurityOpt": _selinux(spec.security),
+            "SecurityOpt": _selinux_options(spec.security),
             "LogConfig": {"Type": "none"},
         },
     }
@@ -121,12 +121,12 @@ def container_document(
         "Cmd": list(spec.args) or None,
         "Env": [f"{name}={value}" for name, value in spec.env],
         "WorkingDir": spec.working_dir,
-        "User": _user(security),
+        "User": _format_user(security),
         "Tty": spec.tty,
         "OpenStdin": spec.stdin,
         "StdinOnce": spec.stdin_once,
         "Healthcheck": {"Test": ["NONE"]},  # pods have probes instead
-        "Labels": _labels(CONTAINER, facts, spec.labels, spec.annotations),
+        "Labels": _encode_labels(CONTAINER, facts, spec.labels, spec.annotations),
         "HostConfig": {
             "NetworkMode": f"container:{sandbox_id}",
             "IpcMode": "host" if shared.host_ipc else f"container:{sandbox_id}",
@@ -139,7 +139,7 @@ def container_document(
             "CapAdd": list(security.add_capabilities),
             "CapDrop": list(security.drop_capabilities),
             "GroupAdd": [str(group) for group in security.supplemental_groups],
-            "SecurityOpt": [*_security(security), *_apparmor(security), *_selinux(security)],
+            "SecurityOpt": [*_security_options(security), *_apparmor_options(security), *_selinux_options(security)],
             "MaskedPaths": list(security.masked_paths),
             "ReadonlyPaths": list(security.readonly_paths),
             "Mounts": [
@@ -175,16 +175,18 @@ def limits(wanted: Limits) -> Document:
     return {**memory, **{name: value for name, value in cpu.items() if value}}
 
 
-def _labels(kind: str, facts: Document, labels: Mapping[str, str], annotations: Mapping[str, str]) -> dict[str, str]:
+def _encode_labels(
+    kind: str, facts: Document, labels: Mapping[str, str], annotations: Mapping[str, str]
+) -> dict[str, str]:
     return {**labels, KIND: kind, FACTS: json.dumps(facts), ANNOTATIONS: json.dumps(dict(annotations))}
 
 
-def _user(security: Security) -> str:
+def _format_user(security: Security) -> str:
     user = security.username if security.user is None else str(security.user)
     return user if security.group is None else f"{user or 0}:{security.group}"
 
 
-def _security(security: Security) -> list[str]:
+def _security_options(security: Security) -> list[str]:
     """Return SecurityOpt entries. A Localhost seccomp profile is inlined; raises RuntimeCallError if unreadable."""
     kind, _, path = security.seccomp.partition(":")
     options = ["no-new-privileges"] if security.no_new_privs else []
@@ -199,12 +201,12 @@ def _security(security: Security) -> list[str]:
     return options
 
 
-def _apparmor(security: Security) -> list[str]:
+def _apparmor_options(security: Security) -> list[str]:
     kind, _, name = security.apparmor.partition(":")
     return {"Unconfined": ["apparmor=unconfined"], "Localhost": [f"apparmor={name}"]}.get(kind, [])
 
 
-def _selinux(security: Security) -> list[str]:
+def _selinux_options(security: Security) -> list[str]:
     parts = asdict(security.selinux) if security.selinux else {}
     return [f"label={part}:{value}" for part, value in parts.items() if value]
 
@@ -217,13 +219,13 @@ def _bind_with_relabel(mount: Mount) -> str:
     return f"{mount.host_path}:{mount.container_path}:{mode},Z,{PROPAGATION[mount.propagation]}"
 
 
-def facts_of(labels: Mapping[str, str]) -> Document:
+def metadata_from_labels(labels: Mapping[str, str]) -> Document:
     found: Document = json.loads(labels[FACTS])
     return found
 
 
 def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int, ips: tuple[str, ...] = ()) -> Sandbox:
-    facts = facts_of(labels)
+    facts = metadata_from_labels(labels)
     return Sandbox(
         id=id_,
         name=facts["name"],
@@ -241,7 +243,7 @@ def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int,
 def container_from_list(entry: Document) -> Container:
     """Convert an entry of Docker's container list, which lacks the details."""
     labels = entry["Labels"]
-    facts = facts_of(labels)
+    facts = metadata_from_labels(labels)
     return Container(
         id=entry["Id"],
         sandbox_id=facts["sandbox"],
@@ -259,7 +261,7 @@ def container_from_list(entry: Document) -> Container:
 def container(found: Document, image_ref: str) -> Container:
     """Convert the result of inspecting a container."""
     labels, state = found["Config"]["Labels"], found["State"]
-    facts, code = facts_of(labels), state["ExitCode"]
+    facts, code = metadata_from_labels(labels), state["ExitCode"]
     began, ended = nanoseconds(state["StartedAt"]), nanoseconds(state["FinishedAt"])
     now = STATES.get(state["Status"], ContainerState.UNKNOWN)
     failed = now is ContainerState.CREATED and bool(state["Error"])

@@ -70,7 +70,7 @@ class Engine:
         given: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
         if body is None:
             given = {}
-        url = f"http://docker{await self._version_prefix(path)}{path}{_query(query)}"
+        url = f"http://docker{await self._version_prefix(path)}{path}{_encode_query(query)}"
         limit = aiohttp.ClientTimeout(total=timeout_seconds, sock_read=stall_seconds)
         try:
             from yarl import URL
@@ -126,13 +126,13 @@ class Engine:
     async def tag(self, name: str, new_name: str) -> None:
         """Give an image another name. `new_name` must include a tag."""
         repository, _, tag = new_name.rpartition(":")
-        await self.call("POST", f"/images/{name_path(name)}/tag", {"repo": repository, "tag": tag})
+        await self.call("POST", f"/images/{quote_image_name(name)}/tag", {"repo": repository, "tag": tag})
 
     async def hijack(self, path: str, query: Mapping[str, Any] | None = None, body: Any = None) -> Connection:
         """Send a request, and upgrade its connection to the streams of a process."""
         data = b"" if body is None else json.dumps(body).encode()
         head = (
-            f"POST {await self._version_prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
+            f"POST {await self._version_prefix(path)}{path}{_encode_query(query)} HTTP/1.1\r\nHost: docker\r\n"
             "Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\n"
             f"Content-Length: {len(data)}\r\n\r\n"
         )
@@ -214,12 +214,12 @@ def error_from_response(code: int, body: bytes) -> RuntimeCallError:
     return RuntimeCallError(message, not_found=code == 404)
 
 
-def name_path(name: str) -> str:
+def quote_image_name(name: str) -> str:
     """Escape an image name for a URL path."""
     return quote(name, safe="/:@")
 
 
-def _query(query: Mapping[str, Any] | None) -> str:
+def _encode_query(query: Mapping[str, Any] | None) -> str:
     texts = {key: value if isinstance(value, str) else json.dumps(value) for key, value in (query or {}).items()}
     return f"?{urlencode(texts)}" if texts else ""
 

@@ -38,7 +38,7 @@ class Plugins:
     async def add(self, sandbox_id: str, spec: SandboxSpec, namespace: str) -> None:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
         record = {
-            "network": self._network(),
+            "network": self._read_network_config(),
             "ports": [port_mapping(port) for port in spec.ports],
             "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
         }
@@ -54,7 +54,7 @@ class Plugins:
         if not path.exists():
             return
         # A power cut may have emptied the record. It also cleared the host ports, and the id alone frees the address.
-        record = read_state(path) or {"network": self._network(), "ports": [], "arguments": ""}
+        record = read_state(path) or {"network": self._read_network_config(), "ports": [], "arguments": ""}
         await self._run("DEL", sandbox_id, record, LINK, namespace)
         path.unlink(missing_ok=True)
 
@@ -67,7 +67,7 @@ class Plugins:
         """The ids of the sandboxes that were added and not yet removed."""
         return {path.stem for path in self._results.glob("*.json")}
 
-    def _network(self) -> Any:
+    def _read_network_config(self) -> Any:
         found = sorted(self._conf_dir.glob("*.conflist"))
         if not found or (network := read_state(found[0])) is None:
             raise RuntimeCallError("cni config uninitialized")
@@ -97,13 +97,13 @@ class Plugins:
             if result:
                 config["prevResult"] = result
             program = str(Path(self._bin_dir) / plugin["type"])
-            output = await _execute(program, json.dumps(config).encode(), environment)
+            output = await _execute_plugin(program, json.dumps(config).encode(), environment)
             if command == "ADD":
                 result = json.loads(output)
         return result
 
 
-async def _execute(program: str, given: bytes, environment: Mapping[str, str]) -> bytes:
+async def _execute_plugin(program: str, given: bytes, environment: Mapping[str, str]) -> bytes:
     pipe = asyncio.subprocess.PIPE
     try:
         process = await asyncio.create_subprocess_exec(program, stdin=pipe, stdout=pipe, stderr=pipe, env=environment)

@@ -41,9 +41,9 @@ from .. import (
 from ..disk import read_state
 from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
-from .engine import CALL_SECONDS, STDOUT, Connection, Engine, name_path
+from .engine import CALL_SECONDS, STDOUT, Connection, Engine, quote_image_name
 from .plugins import Plugins
-from .streams import EXEC_FAILED_PREFIX, Process, Session, Streams, forward_ports, run_command
+from .streams import EXEC_FAILED_PREFIX, Process, Session, StreamingServer, forward_ports, run_command
 from .unified import apply_unified
 
 log = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ class DockerRuntime:
         self._engine, self._plugins, self._pause = engine, plugins, pause
         self._mirrors, self._machine = mirrors, machine
         self._pulled = folder / "pulled.json"
-        self._streams = Streams()
+        self._streams = StreamingServer()
         self._releasing = asyncio.Lock()
         self._info: Mapping[str, Any] = {}
         self._references: dict[str, str] = {}
@@ -87,13 +87,13 @@ class DockerRuntime:
             network_ready=network,
             message="" if network else "cni config uninitialized",
             cgroup_driver=await self._cgroup_driver(),
-            selinux="name=selinux" in ((await self._settings()).get("SecurityOptions") or ()),
+            selinux="name=selinux" in ((await self._engine_info()).get("SecurityOptions") or ()),
         )
 
     # Sandboxes
 
     async def run_sandbox(self, spec: SandboxSpec) -> str:
-        await self._release_vanished()
+        await self._disconnect_removed_sandboxes()
         parent = convert.docker_cgroup_parent(await self._cgroup_driver(), spec.cgroup_parent)
         document = convert.sandbox_document(spec, self._pause, parent, self._machine)
         sandbox_id = await self._create(convert.sandbox_name(spec), document)
@@ -109,7 +109,7 @@ class DockerRuntime:
             raise
         return sandbox_id
 
-    async def _release_vanished(self) -> None:
+    async def _disconnect_removed_sandboxes(self) -> None:
         """Free the addresses and host ports of sandboxes that others removed, as `docker container prune` does."""
         async with self._releasing:
             # Read the records before listing, or a sandbox created in between would look removed.
@@ -151,7 +151,7 @@ class DockerRuntime:
 
     async def _sandbox_containers(self, sandbox_id: str) -> list[Any]:
         listed = await self._list(CONTAINER)
-        return [each for each in listed if convert.facts_of(each["Labels"])["sandbox"] == sandbox_id]
+        return [each for each in listed if convert.metadata_from_labels(each["Labels"])["sandbox"] == sandbox_id]
 
     # Containers
 
@@ -166,9 +166,9 @@ class DockerRuntime:
     async def start_container(self, container_id: str) -> None:
         await self._engine.call("POST", f"/containers/{container_id}/start")
         found = await self._inspect(container_id)
-        if path := convert.facts_of(found["Config"]["Labels"])["log"]:
-            await asyncio.to_thread(_link, Path(path), found["LogPath"])
-        if unified := convert.facts_of(found["Config"]["Labels"]).get("unified"):
+        if path := convert.metadata_from_labels(found["Config"]["Labels"])["log"]:
+            await asyncio.to_thread(_link_log, Path(path), found["LogPath"])
+        if unified := convert.metadata_from_labels(found["Config"]["Labels"]).get("unified"):
             apply_unified(found["Id"], found["State"]["Pid"], unified)
 
     async def update_container(self, container_id: str, limits: Limits) -> None:
@@ -189,10 +189,10 @@ class DockerRuntime:
 
     async def container(self, container_id: str) -> Container:
         found = await self._inspect(container_id)
-        path = convert.facts_of(found["Config"]["Labels"]).get("log")
+        path = convert.metadata_from_labels(found["Config"]["Labels"]).get("log")
         if path and found["LogPath"]:  # an agent may have died before it made the link
             await asyncio.to_thread(_link_if_missing, Path(path), found["LogPath"])
-        return convert.container(found, await self._reference(found["Image"]))
+        return convert.container(found, await self._image_reference(found["Image"]))
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
         return [convert.container_from_list(each) for each in await self._list(CONTAINER, labels)]
@@ -226,14 +226,14 @@ class DockerRuntime:
             # Use containerd's message, which the agent recognizes.
             raise RuntimeCallError(f'name "{name}" is reserved for "{taken["Id"]}"') from None
 
-    async def _settings(self) -> Mapping[str, Any]:
+    async def _engine_info(self) -> Mapping[str, Any]:
         """Return the Engine's /info. It is cached, because the Engine runs several programs to compute it."""
         if not self._info:
             self._info = await self._engine.call("GET", "/info")
         return self._info
 
     async def _cgroup_driver(self) -> CgroupDriver:
-        return "systemd" if (await self._settings())["CgroupDriver"] == "systemd" else "cgroupfs"
+        return "systemd" if (await self._engine_info())["CgroupDriver"] == "systemd" else "cgroupfs"
 
     async def _call_ignoring_gone(
         self,
@@ -267,7 +267,7 @@ class DockerRuntime:
             connection.close()
         if stdout.startswith(EXEC_FAILED_PREFIX):
             raise RuntimeCallError(stdout.decode(errors="replace").strip())
-        return ExecResult(await self._exec_code(exec_id), bytes(stdout), bytes(stderr))
+        return ExecResult(await self._wait_for_exit_code(exec_id), bytes(stdout), bytes(stderr))
 
     async def _exec(
         self, container_id: str, command: Sequence[str], options: Mapping[str, bool]
@@ -277,7 +277,7 @@ class DockerRuntime:
         start = {"Detach": False, "Tty": options.get("Tty", False)}
         return exec_id, await self._engine.hijack(f"/exec/{exec_id}/start", body=start)
 
-    async def _exec_code(self, exec_id: str) -> int:
+    async def _wait_for_exit_code(self, exec_id: str) -> int:
         for delay in EXIT_CODE_SECONDS:
             await asyncio.sleep(delay)
             found = await self._engine.call("GET", f"/exec/{exec_id}/json")
@@ -299,7 +299,9 @@ class DockerRuntime:
         async def start() -> Process:
             attached = {"AttachStdin": stdin, "AttachStdout": stdout, "AttachStderr": stderr and not tty, "Tty": tty}
             exec_id, connection = await self._exec(container_id, command, attached)
-            return Process(connection, self._terminal_resizer(f"/exec/{exec_id}"), lambda: self._exec_code(exec_id))
+            return Process(
+                connection, self._terminal_resizer(f"/exec/{exec_id}"), lambda: self._wait_for_exit_code(exec_id)
+            )
 
         return await self._streams.url(
             lambda client: run_command(client, _stream_names(tty, stdin, stdout, stderr), tty, start)
@@ -334,7 +336,7 @@ class DockerRuntime:
             raise RuntimeCallError(f"sandbox {sandbox_id} is not running")
 
         async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-            made = await asyncio.to_thread(_socket_in, pid)
+            made = await asyncio.to_thread(_socket_in_netns, pid)
             try:
                 await asyncio.get_running_loop().sock_connect(made, ("127.0.0.1", port))
             except OSError:
@@ -356,9 +358,9 @@ class DockerRuntime:
 
     async def stats(self) -> Sequence[ContainerStats]:
         running = [each for each in await self._list(CONTAINER, size=True) if each["State"] == "running"]
-        return [each for each in await asyncio.gather(*map(self._usage, running)) if each is not None]
+        return [each for each in await asyncio.gather(*map(self._read_stats, running)) if each is not None]
 
-    async def _usage(self, listed: Any) -> ContainerStats | None:
+    async def _read_stats(self, listed: Any) -> ContainerStats | None:
         """Read a container's stats, or return None if it has exited."""
         query = {"stream": "0", "one-shot": "1"}
         try:
@@ -388,22 +390,22 @@ class DockerRuntime:
 
     async def image(self, reference: str) -> Image | None:
         try:
-            found = await self._engine.call("GET", f"/images/{name_path(reference)}/json")
+            found = await self._engine.call("GET", f"/images/{quote_image_name(reference)}/json")
         except RuntimeCallError as error:
             if error.not_found:
                 return None
             raise
-        return convert.image(found, found["Id"] not in self._own_images())
+        return convert.image(found, found["Id"] not in self._pulled_image_ids())
 
     async def images(self) -> Sequence[Image]:
-        own = self._own_images()
+        own = self._pulled_image_ids()
         return [convert.image(each, each["Id"] not in own) for each in await self._engine.call("GET", "/images/json")]
 
-    def _own_images(self) -> set[str]:
+    def _pulled_image_ids(self) -> set[str]:
         """Images that this node has pulled."""
         return set(read_state(self._pulled) or ())
 
-    async def _reference(self, image_id: str) -> str:
+    async def _image_reference(self, image_id: str) -> str:
         """Return an image's repository digest, or its id if it has none."""
         if image_id not in self._references:
             image = await self.image(image_id)
@@ -423,7 +425,7 @@ class DockerRuntime:
         if before is None or before.id != found.id:
             await self._engine.flush_images()
             self._pulled.parent.mkdir(parents=True, exist_ok=True)
-            write_atomic(self._pulled, json.dumps(sorted({*self._own_images(), found.id})).encode())
+            write_atomic(self._pulled, json.dumps(sorted({*self._pulled_image_ids(), found.id})).encode())
         self._references.pop(found.id, None)
         return found.id
 
@@ -445,7 +447,7 @@ class DockerRuntime:
                 log.info("not pulled from a mirror", extra={"image": there, "error": error})
                 continue
             await self._engine.tag(there, full_name(reference))
-            await self._engine.call("DELETE", f"/images/{name_path(there)}")
+            await self._engine.call("DELETE", f"/images/{quote_image_name(there)}")
             return True
         return False
 
@@ -455,8 +457,8 @@ class DockerRuntime:
         if found is None:
             return
         for name in found.tags or (found.id,):
-            await self._engine.call("DELETE", f"/images/{name_path(name)}")
-        write_atomic(self._pulled, json.dumps(sorted(self._own_images() - {found.id})).encode())
+            await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
+        write_atomic(self._pulled, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
 
     async def image_filesystem(self) -> Filesystem | None:
         folder = (await self._engine.call("GET", "/info"))["DockerRootDir"]
@@ -482,7 +484,7 @@ def _stream_names(tty: bool, stdin: bool, stdout: bool, stderr: bool) -> set[str
     return {name for name, on in wanted.items() if on}
 
 
-def _socket_in(pid: int) -> socket.socket:
+def _socket_in_netns(pid: int) -> socket.socket:
     """Create a socket in a process's network namespace. The socket keeps that namespace in any thread."""
     descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -501,7 +503,7 @@ def _create_mount_sources(spec: ContainerSpec) -> None:
             os.makedirs(mount.host_path, exist_ok=True)
 
 
-def _link(path: Path, target: str) -> None:
+def _link_log(path: Path, target: str) -> None:
     """Link Docker's log file into the pod's log directory."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)

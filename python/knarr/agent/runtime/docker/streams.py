@@ -104,7 +104,7 @@ class Session:
 Serve = Callable[[Session], Awaitable[None]]
 
 
-class Streams:
+class StreamingServer:
     """The streaming server. It starts listening when the first URL is requested."""
 
     def __init__(self) -> None:
@@ -173,7 +173,7 @@ async def run_command(
     try:
         process = await start()
     except RuntimeCallError as error:
-        await _end(streams, failure_status(str(error)))
+        await _send_status_and_close(streams, failure_status(str(error)))
         return
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(process.connection.close)
@@ -182,7 +182,7 @@ async def run_command(
         if "stdin" in streams:
             tasks.spawn(_copy_stdin(streams["stdin"], process.connection), "stdin")
         if "resize" in streams:
-            tasks.spawn(_resize(streams["resize"], process.resize), "resize")
+            tasks.spawn(_forward_resizes(streams["resize"], process.resize), "resize")
         names, refusal, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
         async for kind, data in process.connection.output(terminal):
             # Cap the error text: the process itself could print this prefix, followed by endless output.
@@ -192,7 +192,9 @@ async def run_command(
                 await target.write(data)
             first = False
         code = await process.code()
-        await _end(streams, failure_status(refusal.decode(errors="replace").strip()) if refusal else exit_status(code))
+        await _send_status_and_close(
+            streams, failure_status(refusal.decode(errors="replace").strip()) if refusal else exit_status(code)
+        )
 
 
 class Process:
@@ -214,7 +216,7 @@ async def _copy_stdin(source: Stream, connection: Connection) -> None:
         connection.finish()
 
 
-async def _resize(source: Stream, resize: Callable[[int, int], Awaitable[None]]) -> None:
+async def _forward_resizes(source: Stream, resize: Callable[[int, int], Awaitable[None]]) -> None:
     """Apply the terminal sizes that the client sends as JSON lines."""
     while data := await source.read():
         for line in data.splitlines():
@@ -223,7 +225,7 @@ async def _resize(source: Stream, resize: Callable[[int, int], Awaitable[None]])
                 await resize(size["Width"], size["Height"])
 
 
-async def _end(streams: dict[str, Stream], status: dict[str, Any]) -> None:
+async def _send_status_and_close(streams: dict[str, Stream], status: dict[str, Any]) -> None:
     await streams["error"].write(json.dumps(status).encode())
     for stream in streams.values():
         await stream.finish()
@@ -261,12 +263,12 @@ async def forward_ports(session: Session, connect: Connect) -> None:
             if stream.headers.get("streamtype") == "error":
                 errors[request] = stream
             elif request in errors:
-                tasks.spawn(_forward(stream, errors.pop(request), connect), stream.headers["port"])
+                tasks.spawn(_forward_connection(stream, errors.pop(request), connect), stream.headers["port"])
     finally:
         await tasks.close()
 
 
-async def _forward(data: Stream, errors: Stream, connect: Connect) -> None:
+async def _forward_connection(data: Stream, errors: Stream, connect: Connect) -> None:
     port = data.headers["port"]
     with contextlib.suppress(ConnectionError):  # the client has left
         try:
@@ -274,7 +276,7 @@ async def _forward(data: Stream, errors: Stream, connect: Connect) -> None:
         except (OSError, ValueError, RuntimeCallError) as error:
             await errors.write(f"error forwarding port {port}: {error}".encode())
         else:
-            sending = asyncio.create_task(_send(data, writer))
+            sending = asyncio.create_task(_copy_to_socket(data, writer))
             try:
                 while block := await reader.read(BLOCK_BYTES):
                     await data.write(block)
@@ -285,7 +287,7 @@ async def _forward(data: Stream, errors: Stream, connect: Connect) -> None:
         await data.finish()
 
 
-async def _send(source: Stream, writer: asyncio.StreamWriter) -> None:
+async def _copy_to_socket(source: Stream, writer: asyncio.StreamWriter) -> None:
     with contextlib.suppress(OSError):  # the server has closed the connection; the other direction ends too
         while block := await source.read():
             writer.write(block)

@@ -46,7 +46,7 @@ class Expansion:
             status.get("allocatedResources") or (await client.get(PERSISTENT_VOLUMES, self._volume))["spec"]["capacity"]
         )
         size_bytes = whole(amount(size, "storage"))
-        if size_bytes <= self._size_bytes or self._rejected_online or not _is_for_this_node(claim, size_bytes):
+        if size_bytes <= self._size_bytes or self._rejected_online or not _needs_node_expansion(claim, size_bytes):
             return
         subject = f'for volume "{self._volume}"'
         if self._read_only:
@@ -99,7 +99,7 @@ def _resize_status(claim: Mapping[str, Any]) -> str:
     return str((claim["status"].get("allocatedResourceStatuses") or {}).get("storage", ""))
 
 
-def _is_for_this_node(claim: Mapping[str, Any], size_bytes: int) -> bool:
+def _needs_node_expansion(claim: Mapping[str, Any], size_bytes: int) -> bool:
     status = claim["status"]
     if _resize_status(claim):
         return _resize_status(claim) in ("NodeResizePending", "NodeResizeInProgress")

@@ -56,7 +56,7 @@ class CsiManager:
         self._reporting = asyncio.Lock()
         self._usage_changed = Latch()
         self._news = asyncio.Event()
-        self._registry = Registry(root / "plugins_registry", partial(announce, client, node_name), self._wake)
+        self._registry = Registry(root / "plugins_registry", partial(announce, client, node_name), self._wake_waiters)
 
     async def close(self) -> None:
         await self._operations.close()
@@ -67,7 +67,7 @@ class CsiManager:
         if int(node["metadata"].get("resourceVersion", 0)) >= int(self._node["metadata"].get("resourceVersion", 0)):
             self._node = node
             self._usage_changed.set()
-            self._wake()
+            self._wake_waiters()
 
     async def run_registration(self) -> None:
         for name in ("plugins", "plugins_registry"):
@@ -77,8 +77,8 @@ class CsiManager:
     async def run_reports(self) -> None:
         """Keep the Node's `volumesInUse` up to date."""
         while True:
-            if self._in_use() != self._status("volumesInUse"):
-                await self._report()
+            if self._volumes_in_use() != self._node_status_list("volumesInUse"):
+                await self._report_volumes_in_use()
             report_healthy()
             await self._usage_changed.wait()
 
@@ -92,19 +92,19 @@ class CsiManager:
             raise VolumeError(f"driver name {name} not found in the list of registered CSI drivers")
         return driver
 
-    def _status(self, field: str) -> list[Any]:
+    def _node_status_list(self, field: str) -> list[Any]:
         return (self._node.get("status") or {}).get(field) or []
 
-    def _in_use(self) -> list[str]:
+    def _volumes_in_use(self) -> list[str]:
         recorded = {unique_name(*record.volume) for record in self._records.values() if record.attached}
         return sorted(recorded.union(*self._awaited.values()))
 
-    async def _report(self) -> None:
+    async def _report_volumes_in_use(self) -> None:
         async with self._reporting:
-            body = {"status": {"volumesInUse": self._in_use() or None}}
+            body = {"status": {"volumesInUse": self._volumes_in_use() or None}}
             self.on_update(await self.client.patch(NODES, self.node_name, body, subresource="status"))
 
-    def _wake(self) -> None:
+    def _wake_waiters(self) -> None:
         self._news.set()
         self._news = asyncio.Event()
 
@@ -123,10 +123,10 @@ class CsiManager:
         self._awaited.setdefault(record.pod_uid, set()).add(name)
 
         def is_listed() -> bool:
-            return any(entry["name"] == name for entry in self._status("volumesAttached"))
+            return any(entry["name"] == name for entry in self._node_status_list("volumesAttached"))
 
         try:
-            await self._report()
+            await self._report_volumes_in_use()
             await self._wait_until(is_listed, ATTACH_SECONDS)
             if not is_listed():
                 raise VolumeError("the volume is not attached to this node yet")
@@ -180,7 +180,7 @@ class CsiManager:
     def _records_of(self, pod_uid: str) -> list[Record]:
         return [record for record in self._records.values() if record.pod_uid == pod_uid]
 
-    async def _save(self, record: Record) -> Record:
+    async def _save_record(self, record: Record) -> Record:
         if self._records.get(record.key) != record:
             await in_disk_thread(partial(records.write, self._pods_dir, record))
             self._records[record.key] = record
@@ -190,18 +190,18 @@ class CsiManager:
         before = self._records.get(record.key, record)
         if before.volume != record.volume:
             raise VolumeError(f'the pod has two CSI volumes with the name "{record.name}"')
-        record = await self._save(replace(record, published=before.published))
+        record = await self._save_record(replace(record, published=before.published))
         if stage is not None and record.staging is not None and record.staging not in self._staged:
             await self._stage(record.staging, driver, stage)
             self._staged.add(record.staging)
         await in_disk_thread(partial(record.target.parent.mkdir, records.DIRECTORY_MODE, parents=True, exist_ok=True))
-        await self._save(replace(record, published=True))
+        await self._save_record(replace(record, published=True))
         try:
             await driver.call("NodePublishVolume", **publish)
         except DriverError as error:
             # Reset `published`: some drivers reject NodeUnpublishVolume for a volume that they never published.
             if error.is_final and not before.published and not mounts.is_mounted(record.target):
-                await self._save(record)
+                await self._save_record(record)
             raise
 
     async def _stage(self, staging: Path, driver: Driver, request: Request) -> None:
@@ -221,7 +221,7 @@ class CsiManager:
         if record.published:
             driver = await self.driver(record.driver)
             await driver.call("NodeUnpublishVolume", volume_id=record.handle, target_path=str(record.target))
-            record = await self._save(replace(record, published=False))
+            record = await self._save_record(replace(record, published=False))
         await in_disk_thread(partial(records.remove_mount_point, record.target))
         is_shared = any(other.staging == record.staging and other.key != key for other in self._records.values())
         if record.staging and not is_shared and await in_disk_thread(partial(records.exists, record.staging)):

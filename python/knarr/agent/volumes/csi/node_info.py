@@ -36,12 +36,12 @@ async def announce(client: Client, name: str, drivers: Mapping[str, Driver]) -> 
     if drivers:
         ids = json.dumps({each: drivers[each].node_id for each in sorted(drivers)}, separators=(",", ":"))
         await client.patch(NODES, name, {"metadata": {"labels": topology, "annotations": {NODE_IDS: ids}}})
-    await _write_csi_node(client, metadata, [_entry(drivers[each]) for each in sorted(drivers)])
+    await _write_csi_node(client, metadata, [_csi_node_entry(drivers[each]) for each in sorted(drivers)])
     if not drivers:
         await client.patch(NODES, name, {"metadata": {"annotations": {NODE_IDS: None}}})
 
 
-def _entry(driver: Driver) -> dict[str, Any]:
+def _csi_node_entry(driver: Driver) -> dict[str, Any]:
     entry: dict[str, Any] = {"name": driver.name, "nodeID": driver.node_id}
     if driver.topology:
         entry["topologyKeys"] = sorted(driver.topology)

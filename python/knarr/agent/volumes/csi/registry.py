@@ -82,11 +82,11 @@ class Registry:
                 # The first pause lets drivers that are still there register again before they would be withdrawn.
                 await asyncio.sleep(SCAN_SECONDS)
                 if self._is_stale:
-                    await self._withdraw()
+                    await self._withdraw_stale_drivers()
         finally:
             await tasks.close()
 
-    async def _withdraw(self) -> None:
+    async def _withdraw_stale_drivers(self) -> None:
         try:
             async with self._announcing:
                 await self._announce(self.drivers)
@@ -107,7 +107,7 @@ class Registry:
     async def _register(self, socket: Socket) -> None:
         info = await call(socket.path, "GetInfo", {}, REGISTRAR_SECONDS)
         try:
-            driver = await _describe(socket.path, info)
+            driver = await _query_driver(socket.path, info)
             async with self._announcing:
                 try:
                     await self._announce({**self.drivers, driver.name: driver})
@@ -124,7 +124,7 @@ class Registry:
         await call(socket.path, "NotifyRegistrationStatus", {"plugin_registered": True}, REGISTRAR_SECONDS)
 
 
-async def _describe(registration: Path, info: Mapping[str, Any]) -> Driver:
+async def _query_driver(registration: Path, info: Mapping[str, Any]) -> Driver:
     name, versions = info.get("name", ""), info.get("supported_versions", [])
     if info.get("type") != "CSIPlugin":
         raise VolumeError(f'plugins of type "{info.get("type", "")}" are not supported')

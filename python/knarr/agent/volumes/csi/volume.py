@@ -105,18 +105,18 @@ class CsiVolume:
             "volume_id": handle,
             "publish_context": await manager.wait_for_attachment(record) if record.attached else {},
             "staging_target_path": self._staging_path(record),
-            "volume_capability": self._capability(),
+            "volume_capability": self._volume_capability(),
         }
         attributes = self._source.get("volumeAttributes") or {}
         stage = None
         if common["staging_target_path"] and self._record is None:
-            stage = {**common, "secrets": await self._secrets("nodeStageSecretRef"), "volume_context": attributes}
+            stage = {**common, "secrets": await self._read_secret("nodeStageSecretRef"), "volume_context": attributes}
         publish = {
             **common,
             "target_path": str(self.path),
             "readonly": self.read_only,
-            "secrets": await self._secrets("nodePublishSecretRef"),
-            "volume_context": {**attributes, **self._pod_info(), **await self._tokens()},
+            "secrets": await self._read_secret("nodePublishSecretRef"),
+            "volume_context": {**attributes, **self._pod_info(), **await self._token_attributes()},
         }
         await manager.publish(record, driver, stage, publish)
         self._record, self._in_use = record, bool(self._claim) and self._context.is_in_use(self._claim)
@@ -129,8 +129,8 @@ class CsiVolume:
             "volume_path": str(self.path),
             "staging_target_path": self._staging_path(self._record),
             "capacity_range": {"required_bytes": size_bytes},
-            "volume_capability": self._capability(),
-            "secrets": await self._secrets("nodeExpandSecretRef"),
+            "volume_capability": self._volume_capability(),
+            "secrets": await self._read_secret("nodeExpandSecretRef"),
         }
         await self._manager.exclusively(self._record, lambda: driver.call("NodeExpandVolume", **request))
 
@@ -149,7 +149,7 @@ class CsiVolume:
     def _staging_path(self, record: Record) -> str:
         return str(record.staging) if record.staging and "STAGE_UNSTAGE_VOLUME" in self._capabilities else ""
 
-    def _capability(self) -> dict[str, Any]:
+    def _volume_capability(self) -> dict[str, Any]:
         modes = _MODES | (_SINGLE_NODE_MODES if "SINGLE_NODE_MULTI_WRITER" in self._capabilities else {})
         access = {"access_mode": {"mode": modes.get(self._spec["accessModes"][0], "SINGLE_NODE_WRITER")}}
         if self.is_block:
@@ -167,7 +167,7 @@ class CsiVolume:
         exclusive = bool(self._source.get("fsType") and _SINGLE_NODE_MODES.keys() & self._spec["accessModes"])
         return "VOLUME_MOUNT_GROUP" not in self._capabilities and (policy == "File" or exclusive)
 
-    async def _secrets(self, field: str) -> dict[str, str]:
+    async def _read_secret(self, field: str) -> dict[str, str]:
         if not (reference := self._source.get(field)):
             return {}
         if not (reference.get("namespace") and reference.get("name")):  # the server does not check nodeStageSecretRef
@@ -191,7 +191,7 @@ class CsiVolume:
             f"{_PREFIX}ephemeral": "false" if self._claim else "true",
         }
 
-    async def _tokens(self) -> dict[str, str]:
+    async def _token_attributes(self) -> dict[str, str]:
         tokens = {}
         for request in self._settings.get("tokenRequests") or ():
             audience = request.get("audience") or ""

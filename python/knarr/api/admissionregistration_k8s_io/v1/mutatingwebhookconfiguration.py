@@ -1,5 +1,5 @@
 """MutatingWebhookConfiguration: webhooks that may change objects before they are stored."""
 
-from knarr.api._shared.admission import configuration
+from knarr.api._shared.admission import webhook_configuration_kind
 
-KIND = configuration(mutating=True)
+KIND = webhook_configuration_kind(mutating=True)

@@ -1,5 +1,5 @@
 """ValidatingWebhookConfiguration: webhooks that may refuse objects before they are stored."""
 
-from knarr.api._shared.admission import configuration
+from knarr.api._shared.admission import webhook_configuration_kind
 
-KIND = configuration(mutating=False)
+KIND = webhook_configuration_kind(mutating=False)

@@ -87,7 +87,7 @@ _STATUS = at(
 _TEMPLATE_GENERATION: tuple[Node, ...] = (steps.native("templateGeneration"),)
 
 
-def _count(name: str, path: str, description: str = "") -> Column:
+def _count_column(name: str, path: str, description: str = "") -> Column:
     return Column(name, description, path=f"status.{path}", cell="integer", type="integer")
 
 
@@ -107,16 +107,16 @@ KIND = Kind(
     subresources=(status(meta_update(), _STATUS),),
     columns=(
         NAME,
-        _count("Desired", "desiredNumberScheduled"),
-        _count("Current", "currentNumberScheduled"),
-        _count(
+        _count_column("Desired", "desiredNumberScheduled"),
+        _count_column("Current", "currentNumberScheduled"),
+        _count_column(
             "Ready",
             "numberReady",
             "The number of nodes that should be running the daemon pod and have one or more of the daemon pod "
             "running and ready.",
         ),
-        _count("Up-to-date", "updatedNumberScheduled"),
-        _count("Available", "numberAvailable"),
+        _count_column("Up-to-date", "updatedNumberScheduled"),
+        _count_column("Available", "numberAvailable"),
         Column("Node Selector", path="spec.template.spec.nodeSelector", cell="selector.labels"),
         AGE,
         *template_columns(

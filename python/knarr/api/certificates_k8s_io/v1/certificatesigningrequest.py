@@ -113,7 +113,7 @@ def _complete_conditions(request: Object, new: Object, old: Object | None) -> Ob
     return new | {"status": new["status"] | {"conditions": [complete(one) for one in conditions]}}
 
 
-def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
+def _validate_csr_signature(request: Object, new: Object, old: Object | None) -> list[Object]:
     """Check that the CSR parses and is signed by its own key. The gateway checks who may request its subject."""
     from cryptography.exceptions import UnsupportedAlgorithm
 
@@ -203,7 +203,7 @@ KIND = Kind(
     ),
     hooks={
         "prepareCreate": _set_requester,
-        "validateCreate": _check,
+        "validateCreate": _validate_csr_signature,
         "prepareUpdate": _complete_conditions,
         "validateUpdate": _validate_decision,
     },

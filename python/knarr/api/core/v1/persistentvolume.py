@@ -90,16 +90,16 @@ _CSI_FIELDS = (
 )  # fmt: skip
 
 
-def _changed(path: str) -> Node:
+def _has_changed(path: str) -> Node:
     return not_(same(path, f"old:{path}"))
 
 
 # The Secret for expansion may be added later, so that volumes older than that driver feature can still expand.
 _EXPAND_SECRET = "spec.csi.controllerExpandSecretRef"
 _OTHER_SOURCE = any_of(
-    *(_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),
-    *(_changed(f"spec.csi.{field}") for field in _CSI_FIELDS),
-    all_of(is_set(f"old:{_EXPAND_SECRET}", pointer=True), _changed(_EXPAND_SECRET)),
+    *(_has_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),
+    *(_has_changed(f"spec.csi.{field}") for field in _CSI_FIELDS),
+    all_of(is_set(f"old:{_EXPAND_SECRET}", pointer=True), _has_changed(_EXPAND_SECRET)),
 )
 
 _REMOVED = {

@@ -40,7 +40,7 @@ _HEADLESS = is_value("clusterIP", "None")
 _EXTERNAL_NAME = is_value("type", "ExternalName")
 
 
-def _not_headless(type_: str) -> Node:
+def _forbid_headless(type_: str) -> Node:
     detail = f"may not be set to 'None' for {type_} services"
     return when(
         all_of(is_value("type", type_), _HEADLESS), fail("invalid", detail, report="clusterIPs[0]", value="None")
@@ -82,8 +82,8 @@ SERVICE_SPEC = TypeRules(
     ),
     rules=(
         when(all_of(is_unset("ports"), not_(_HEADLESS), not_(_EXTERNAL_NAME)), at("ports", fail("required"))),
-        _not_headless("LoadBalancer"),
-        _not_headless("NodePort"),
+        _forbid_headless("LoadBalancer"),
+        _forbid_headless("NodePort"),
         when(
             _EXTERNAL_NAME,
             at("clusterIPs", forbidden("may not be set for ExternalName services")),

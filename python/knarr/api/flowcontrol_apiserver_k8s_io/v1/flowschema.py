@@ -27,7 +27,7 @@ from knarr.declare.rules import (
 _SUBJECTS = {"ServiceAccount": "serviceAccount", "User": "user", "Group": "group"}
 
 
-def _subject(kind: str) -> Node:
+def _subject_rule(kind: str) -> Node:
     """Require the field that matches the subject's `kind`, and forbid the fields of the other kinds."""
     field = _SUBJECTS[kind]
     inner = [at("name", required())]
@@ -74,7 +74,7 @@ _RULES = (
         at("subjects", required("subjects must contain at least one value")),
         at(
             "subjects[*]",
-            *(_subject(kind) for kind in _SUBJECTS),
+            *(_subject_rule(kind) for kind in _SUBJECTS),
             at("kind", one_of("Group", "ServiceAccount", "User")),
         ),
         native("flowRule"),

@@ -3,9 +3,9 @@
 from knarr.declare import AGE, NAME, Column, Kind, set_to
 from knarr.declare.rules import at, meta_create, meta_update, native
 
-from ..._shared.rbac import SUBJECT, role_binding
+from ..._shared.rbac import SUBJECT, role_binding_rules
 
-_RULES = role_binding("Role", "ClusterRole", namespaced=True)
+_RULES = role_binding_rules("Role", "ClusterRole", namespaced=True)
 
 KIND = Kind(
     group="rbac.authorization.k8s.io",

@@ -22,7 +22,7 @@ SYSTEM = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_00
 _USER_MAX = 1_000_000_000
 
 
-def _reserved(why: str) -> Node:
+def _reserved_name_error(why: str) -> Node:
     detail = f"priority class names with 'system-' prefix are reserved for system use only. error: {why}"
     return fail("forbidden", detail)
 
@@ -31,9 +31,12 @@ def _system_class_rule(name: str, value: int) -> Node:
     """Require that a system PriorityClass has its built-in value and is not the global default."""
     return when(
         not_(is_value("$.value", value)),
-        _reserved(f"value of {name} PriorityClass must be {value}"),
+        _reserved_name_error(f"value of {name} PriorityClass must be {value}"),
         otherwise=[
-            when(is_value("$.globalDefault", True), _reserved(f"globalDefault of {name} PriorityClass must be false"))
+            when(
+                is_value("$.globalDefault", True),
+                _reserved_name_error(f"globalDefault of {name} PriorityClass must be false"),
+            )
         ],
     )
 
@@ -50,7 +53,9 @@ KIND = Kind(
             at(
                 "metadata.name",
                 *(when(is_value(".", name), _system_class_rule(name, value)) for name, value in SYSTEM.items()),
-                when(not_(is_value(".", *SYSTEM)), _reserved("{value} is not a known system priority class")),
+                when(
+                    not_(is_value(".", *SYSTEM)), _reserved_name_error("{value} is not a known system priority class")
+                ),
             ),
             otherwise=[
                 when(

@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
-from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager, migrate
-from knarr.kubectl.apply.patcher import Update
+from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, field_manager_name, migrate_to_server_side
+from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
@@ -30,9 +30,9 @@ from knarr.kubectl.resource.mutation import (
     describe_place,
     field_manager,
     last_applied,
-    query,
-    with_configuration,
+    with_last_applied,
     with_source,
+    write_params,
 )
 from knarr.kubectl.session import Object, Place, Session
 
@@ -57,14 +57,14 @@ def _run(session: Session, line: Line) -> None:
         raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
     if not flags.filename:
         raise CommandError("must specify one of -f and -k")
-    _check(flags)
+    _validate_flags(flags)
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
-    apply = _server_side if flags.server_side else _client_side
+    apply = _apply_server_side if flags.server_side else _apply_client_side
     errors: list[Exception] = []
     items = list(manifests(session, flags, errors))
     if not items and not errors:
         raise CommandError("no objects passed to apply")
-    params = query(flags) | {"fieldManager": manager(flags)}
+    params = write_params(flags) | {"fieldManager": field_manager_name(flags)}
     results: list[Object] = []
     for item in items:
         try:
@@ -86,7 +86,7 @@ def _run(session: Session, line: Line) -> None:
         _prune(session, items, results, kinds)
 
 
-def _check(flags: Flags) -> None:
+def _validate_flags(flags: Flags) -> None:
     how = dry_run(flags)
     rules = (
         (flags.force_conflicts and not flags.server_side, "--force-conflicts only works with --server-side"),
@@ -121,7 +121,7 @@ Apply = Callable[[Session, Item, Mapping[str, str]], tuple[Object, str]]
 # ---- server-side ----
 
 
-def _server_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
+def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
     flags, place = session.flags, item.place
     forced = {**params, "force": str(flags.force_conflicts).lower()}
 
@@ -135,7 +135,7 @@ def _server_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
         result = send()
     except Conflict as error:
         raise CommandError(error.message + _CONFLICT) from None
-    result, again = migrate(session, place, result, params)
+    result, again = migrate_to_server_side(session, place, result, params)
     if again:
         try:
             result = send()
@@ -150,9 +150,9 @@ def _server_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
 # ---- client-side ----
 
 
-def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
+def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
     place, dry = item.place, dry_run(session.flags)
-    wanted = with_configuration(item.object)
+    wanted = with_last_applied(item.object)
     try:
         if not place.name:  # without a name, the path would address the whole collection
             raise CommandError("resource name may not be empty")
@@ -172,7 +172,7 @@ def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
             f"which is required by {apply}. {apply} should only be used on resources created declaratively by either "
             f"{session.program} create --save-config or {apply}. The missing annotation will be patched automatically."
         )
-    update = Update(session, place, wanted, params, overwrite=session.flags.overwrite)
+    update = Patcher(session, place, wanted, params, overwrite=session.flags.overwrite)
     try:
         result = update.send(live)
     except (ApiError, CommandError) as error:

@@ -12,7 +12,14 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
-from knarr.kubectl.resource.mutation import LAST_APPLIED, VALIDATE, compact_json, field_manager, last_applied, query
+from knarr.kubectl.resource.mutation import (
+    LAST_APPLIED,
+    VALIDATE,
+    compact_json,
+    field_manager,
+    last_applied,
+    write_params,
+)
 from knarr.kubectl.session import Object, Session
 
 _HEAD: Final = """\
@@ -23,7 +30,7 @@ _HEAD: Final = """\
 
 
 def _edit(session: Session, line: Line) -> None:
-    params = query(line.flags)
+    params = write_params(line.flags)
     items: list[Item] = []
 
     def collect(item: Item) -> None:

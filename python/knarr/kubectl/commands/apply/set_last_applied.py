@@ -12,7 +12,7 @@ from knarr.kubectl.resource.mutation import LAST_APPLIED, compact_json, describe
 from knarr.kubectl.session import Object, Place, Session
 
 
-def _set(session: Session, line: Line) -> None:
+def _set_last_applied(session: Session, line: Line) -> None:
     flags = line.flags
     how = dry_run(flags)
     show = printer(session, "configured")
@@ -47,7 +47,7 @@ def _set(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="-f FILE [flags]",
     help="Remember files as the configuration that was applied last. Nothing else changes.",
-    run=_set,
+    run=_set_last_applied,
     flags=(
         *PRINT,
         *FILES,

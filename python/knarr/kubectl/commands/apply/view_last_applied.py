@@ -11,7 +11,7 @@ from knarr.kubectl.resource.mutation import last_applied
 from knarr.kubectl.session import Session
 
 
-def _view(session: Session, line: Line) -> None:
+def _view_last_applied(session: Session, line: Line) -> None:
     found: list[str] = []
 
     def collect(item: Item) -> None:
@@ -32,6 +32,6 @@ def _view(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | TYPE -l SELECTOR | -f FILE) [flags]",
     help="Print the configuration that was applied last.",
-    run=_view,
+    run=_view_last_applied,
     flags=(Flag("output", "The output format: yaml or json.", "yaml", short="o"), *FILES, SELECTOR, ALL),
 )

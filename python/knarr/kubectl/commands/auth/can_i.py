@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.discovery import find_by_name
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.command import Command
-from knarr.kubectl.describe.access import rows
+from knarr.kubectl.describe.access import policy_rule_rows
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.tabwriter import Table
@@ -48,7 +48,7 @@ def _can_i(session: Session, line: Line) -> None:
         if flags.quiet or flags.all_namespaces or flags.subresource:
             others = "neither quiet, all-namespaces nor subresource options"
             raise CommandError(f"list option can't be specified with {others}")
-        return _list(session)
+        return _list_permissions(session)
     if len(line.words) != 2:
         raise CommandError(
             "you must specify two arguments: verb resource or verb resource/resourceName.\n"
@@ -60,10 +60,10 @@ def _can_i(session: Session, line: Line) -> None:
     if what.startswith("/"):
         if flags.subresource:
             raise CommandError("--subresource can not be used with NonResourceURL")
-        _check(session, verb, _URL_VERBS)
+        _warn_if_unknown_verb(session, verb, _URL_VERBS)
         spec: Object = {"nonResourceAttributes": {"verb": verb, "path": what}}
     else:
-        spec = {"resourceAttributes": _attributes(session, verb, what)}
+        spec = {"resourceAttributes": _resource_attributes(session, verb, what)}
     review = {"apiVersion": _VERSION, "kind": "SelfSubjectAccessReview", "spec": spec}
     status = session.ask("POST", f"/apis/{_VERSION}/selfsubjectaccessreviews", body=review)["status"]
     if not flags.quiet:
@@ -73,7 +73,7 @@ def _can_i(session: Session, line: Line) -> None:
         raise Exit(1)
 
 
-def _attributes(session: Session, verb: str, what: str) -> Object:
+def _resource_attributes(session: Session, verb: str, what: str) -> Object:
     flags = session.flags
     word, _, name = what.partition("/")
     attributes = {"verb": verb, "resource": word, "name": name, "subresource": flags.subresource}
@@ -90,21 +90,21 @@ def _attributes(session: Session, verb: str, what: str) -> Object:
         where = f" in group '{group}'" if group else ""
         session.warn(f"Warning: the server doesn't have a resource type '{plural}'{where}\n")
     if not flags.all_namespaces:
-        _check(session, verb, _VERBS)
+        _warn_if_unknown_verb(session, verb, _VERBS)
     return {key: value for key, value in attributes.items() if value}
 
 
-def _check(session: Session, verb: str, known: frozenset[str]) -> None:
+def _warn_if_unknown_verb(session: Session, verb: str, known: frozenset[str]) -> None:
     if verb not in known:
         session.warn(f"Warning: verb '{verb}' is not a known verb\n")
 
 
-def _list(session: Session) -> None:
+def _list_permissions(session: Session) -> None:
     review = {"apiVersion": _VERSION, "kind": "SelfSubjectRulesReview", "spec": {"namespace": session.namespace}}
     status = session.ask("POST", f"/apis/{_VERSION}/selfsubjectrulesreviews", body=review)["status"]
     if status.get("incomplete"):
         session.warn(f"Warning: the list may be incomplete: {status.get('evaluationError') or ''}")
-    found = rows([*(status.get("resourceRules") or []), *(status.get("nonResourceRules") or [])])
+    found = policy_rule_rows([*(status.get("resourceRules") or []), *(status.get("nonResourceRules") or [])])
     cells = [[resources, *map(format_value, lists)] for resources, *lists in found]
     session.say(Table().lines(([] if session.flags.no_headers else [_HEAD]) + cells), end="")
 

@@ -38,9 +38,9 @@ def _reconcile(session: Session, line: Line) -> None:
             raise CommandError("resource name may not be empty")
         is_role = "roleRef" not in item.object
         remove_extra = flags.remove_extra_permissions if is_role else flags.remove_extra_subjects
-        change = _change(session, item.place, item.object, write=dry == "none", remove_extra=remove_extra)
+        change = _reconcile_object(session, item.place, item.object, write=dry == "none", remove_extra=remove_extra)
         show(change.object)
-        _report(session, change, remove_extra=remove_extra)
+        _print_change(session, change, remove_extra=remove_extra)
 
     errors: list[Exception] = []
     for item in manifests(session, flags, errors, local=True):
@@ -52,7 +52,7 @@ def _reconcile(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _change(session: Session, place: Place, expected: Object, *, write: bool, remove_extra: bool) -> Change:
+def _reconcile_object(session: Session, place: Place, expected: Object, *, write: bool, remove_extra: bool) -> Change:
     for _ in range(_ATTEMPTS):
         try:
             existing = session.get(place.path())
@@ -62,14 +62,14 @@ def _change(session: Session, place: Place, expected: Object, *, write: bool, re
         if not write or change.protected or change.operation == "none":
             return change
         try:
-            answer = _write(session, place, change, existing)
+            answer = _write_change(session, place, change, existing)
         except (AlreadyExists, NotFound):
             continue
         return Change(answer, change.operation, change.missing, change.extra)
     raise CommandError("exceeded maximum attempts")
 
 
-def _write(session: Session, place: Place, change: Change, existing: Object | None) -> Object:
+def _write_change(session: Session, place: Place, change: Change, existing: Object | None) -> Object:
     if change.operation == "update":
         updated: Object = session.ask("PUT", place.path(), body=change.object)
         return updated
@@ -90,7 +90,7 @@ def _ensure_namespace(session: Session, name: str) -> None:
         session.ask("POST", "/api/v1/namespaces", body=namespace)
 
 
-def _report(session: Session, change: Change, *, remove_extra: bool) -> None:
+def _print_change(session: Session, change: Change, *, remove_extra: bool) -> None:
     if change.operation == "none":
         return
     caveat = ", but object opted out (rbac.authorization.kubernetes.io/autoupdate: false)" if change.protected else ""

@@ -11,7 +11,7 @@ from knarr.kubectl.session import Object, Session
 _HTTPS: Final = 443
 
 
-def _info(session: Session, _line: Line) -> None:
+def _print_cluster_info(session: Session, _line: Line) -> None:
     server = session.connection.servers[0]
     namespace = session.flags.namespace or "kube-system"
     query = {"labelSelector": "kubernetes.io/cluster-service=true"}
@@ -20,11 +20,11 @@ def _info(session: Session, _line: Line) -> None:
     for service in services["items"] or []:
         meta = service["metadata"]
         name = (meta.get("labels") or {}).get("kubernetes.io/name") or meta["name"]
-        session.say(f"{name} is running at {_link(server, service)}")
+        session.say(f"{name} is running at {_service_url(server, service)}")
     session.say("\nTo further debug and diagnose cluster problems, use 'kubectl cluster-info dump'.")
 
 
-def _link(server: str, service: Object) -> str:
+def _service_url(server: str, service: Object) -> str:
     """The load balancer's address, or a path through the API server."""
     ports = service["spec"].get("ports") or []
     balancers = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or []
@@ -40,4 +40,6 @@ def _link(server: str, service: Object) -> str:
     return f"{server}/api/v1/namespaces/{meta['namespace']}/services/{name}/proxy"
 
 
-COMMAND = Command(usage="[dump]", help="Print the addresses of the control plane and its services.", run=_info)
+COMMAND = Command(
+    usage="[dump]", help="Print the addresses of the control plane and its services.", run=_print_cluster_info
+)

@@ -63,12 +63,12 @@ def _dump(session: Session, _line: Line) -> None:
         found = {name: dump(f"{namespace}/{name}", path.format(namespace)) for name, path in _KINDS.items()}
         for pod in found["pods"]["items"] or []:
             with _redirect_output(flags.output_directory, f"{namespace}/{pod['metadata']['name']}/logs.txt"):
-                session.say(_logs(session, pod), end="")
+                session.say(_fetch_pod_logs(session, pod), end="")
     if flags.output_directory not in ("", "-"):
         session.say(f"Cluster info dumped to {flags.output_directory}")
 
 
-def _logs(session: Session, pod: Object) -> str:
+def _fetch_pod_logs(session: Session, pod: Object) -> str:
     meta, spec = pod["metadata"], pod["spec"]
     said = ""
     for container in [*(spec.get("initContainers") or []), *spec["containers"]]:

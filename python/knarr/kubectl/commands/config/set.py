@@ -21,8 +21,8 @@ def _set(session: Session, line: Line) -> None:
     wanted = properties.parse(name)
     if isinstance(wanted.type, Mapping):
         raise CommandError(f"{name} is not a single value; name one of its fields")
-    new = properties.value(wanted.type, text, raw=line.flags.set_raw_bytes)
-    properties.change(Kubeconfigs(session), wanted, new)
+    new = properties.parse_value(wanted.type, text, raw=line.flags.set_raw_bytes)
+    properties.set_property(Kubeconfigs(session), wanted, new)
     session.say(f'Property "{name}" set.')
 
 

@@ -28,11 +28,11 @@ def _set_cluster(session: Session, line: Line) -> None:
         why = f"stat {file}: no such file or directory"
         raise CommandError(f"could not stat certificate-authority file {file}: {why}")
     config = Kubeconfigs(session)
-    config.put("clusters", name, config.sections["clusters"].get(name, {}) | _changes(flags))
+    config.put("clusters", name, config.sections["clusters"].get(name, {}) | _cluster_changes(flags))
     session.say(f'Cluster "{name}" set.')
 
 
-def _changes(flags: Flags) -> Object:
+def _cluster_changes(flags: Flags) -> Object:
     """The changed fields. A new --server clears tls-server-name, and skipping verification clears the CA."""
     changes: Object = {"server": flags.server, "tls-server-name": ""} if flags.is_given("server") else {}
     changes |= {

@@ -28,14 +28,20 @@ def _set_credentials(session: Session, line: Line) -> None:
     name = line.words[0]
     if not name:
         raise CommandError("you must specify a non-empty user name")
-    _check(flags)
+    _validate_flags(flags)
     config = Kubeconfigs(session)
     user = config.sections["users"].get(name, {})
-    config.put("users", name, _exec(_auth_provider(user | _certificates(flags) | _login(flags), flags), flags))
+    config.put(
+        "users",
+        name,
+        _with_exec_plugin(
+            _with_auth_provider(user | _certificate_changes(flags) | _login_changes(flags), flags), flags
+        ),
+    )
     session.say(f'User "{name}" set.')
 
 
-def _check(flags: Flags) -> None:
+def _validate_flags(flags: Flags) -> None:
     if flags.token and (flags.username or flags.password):
         raise CommandError(
             "you cannot specify more than one authentication method at the same time: --token, --username/--password"
@@ -52,7 +58,7 @@ def _check(flags: Flags) -> None:
         raise CommandError(f"invalid interactive mode type, can be only {', '.join(_MODES)}")
 
 
-def _certificates(flags: Flags) -> Object:
+def _certificate_changes(flags: Flags) -> Object:
     changes: Object = {}
     for name in ("client-certificate", "client-key"):
         file = getattr(flags, name.replace("-", "_"))
@@ -62,7 +68,7 @@ def _certificates(flags: Flags) -> Object:
     return changes
 
 
-def _login(flags: Flags) -> Object:
+def _login_changes(flags: Flags) -> Object:
     """The changed login fields. Setting a token clears the password, and vice versa."""
     changes: Object = {name: getattr(flags, name) for name in ("token", "username", "password") if flags.is_given(name)}
     if flags.token:
@@ -72,7 +78,7 @@ def _login(flags: Flags) -> Object:
     return changes
 
 
-def _auth_provider(user: Object, flags: Flags) -> Object:
+def _with_auth_provider(user: Object, flags: Flags) -> Object:
     """Apply the --auth-provider flags. A new provider name discards the old configuration."""
     provider: Object = user.get("auth-provider") or {}
     if flags.is_given("auth-provider") and provider.get("name") != flags.auth_provider:
@@ -83,7 +89,7 @@ def _auth_provider(user: Object, flags: Flags) -> Object:
     return user | {"auth-provider": provider | {"config": config}}
 
 
-def _exec(user: Object, flags: Flags) -> Object:
+def _with_exec_plugin(user: Object, flags: Flags) -> Object:
     """Apply the --exec-* flags. They have no effect without an existing plugin or --exec-command."""
     plugin: Object = dict(user.get("exec") or {})
     if flags.is_given("exec-command"):

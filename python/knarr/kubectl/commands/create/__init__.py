@@ -11,7 +11,7 @@ from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
-from knarr.kubectl.resource.mutation import RECORD, query, with_saved_config, with_source
+from knarr.kubectl.resource.mutation import RECORD, with_saved_config, with_source, write_params
 from knarr.kubectl.session import Object, Place, Session
 
 
@@ -24,7 +24,7 @@ def _create(session: Session, line: Line) -> None:
     if flags.raw:
         return raw.send(session, "POST")
     show = printer(session, "created")
-    how, parameters = dry_run(flags), query(flags)
+    how, parameters = dry_run(flags), write_params(flags)
     errors: list[Exception] = []
     count = 0
 

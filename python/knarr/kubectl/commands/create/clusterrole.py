@@ -5,23 +5,23 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.resources import CLUSTER_ROLES
-from knarr.kubectl.auth.rules import ROLE, check, rules, targets, verbs
+from knarr.kubectl.auth.rules import ROLE, build_policy_rules, targets_from_flags, validate_verbs, verbs_from_flags
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
 from knarr.kubectl.session import Object, Session
 
 _URL_VERBS: Final = ("*", "get", "post", "put", "delete", "patch", "head", "options")
 
 
-def _cluster_role(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
-    fields = _aggregation(flags) if flags.aggregation_rule else {"rules": _rules(session, flags)}
-    create(session, CLUSTER_ROLES, draft(session, CLUSTER_ROLES, metadata(name), **fields))
+def _create_cluster_role(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
+    fields = _aggregation_fields(flags) if flags.aggregation_rule else {"rules": _rules_from_flags(session, flags)}
+    create(session, CLUSTER_ROLES, new_object(session, CLUSTER_ROLES, metadata(name), **fields))
 
 
-def _aggregation(flags: Flags) -> Object:
+def _aggregation_fields(flags: Flags) -> Object:
     if flags.non_resource_url or flags.verb or flags.resource or flags.resource_name:
         others = "nonResourceURLs, verbs, resources or resourceNames"
         raise CommandError(f"aggregation rule must be specified without {others}")
@@ -34,18 +34,18 @@ def _aggregation(flags: Flags) -> Object:
     return {"rules": None, "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": labels}]}}
 
 
-def _rules(session: Session, flags: Flags) -> list[Object]:
-    allowed, urls = verbs(flags), list(dict.fromkeys(flags.non_resource_url))
+def _rules_from_flags(session: Session, flags: Flags) -> list[Object]:
+    allowed, urls = verbs_from_flags(flags), list(dict.fromkeys(flags.non_resource_url))
     if not allowed:
         raise CommandError("at least one verb must be specified")
     if not flags.resource and not urls:
         raise CommandError("one of resource or nonResourceURL must be specified")
-    wanted = targets(session, flags) if flags.resource else []
+    wanted = targets_from_flags(session, flags) if flags.resource else []
     if wanted:
-        check(session, allowed, wanted)
+        validate_verbs(session, allowed, wanted)
     if urls:
         _check_urls(allowed, urls)
-    made = rules(allowed, wanted, flags.resource_name)
+    made = build_policy_rules(allowed, wanted, flags.resource_name)
     return [*made, {"verbs": allowed, "nonResourceURLs": urls}] if urls else made
 
 
@@ -65,7 +65,7 @@ def _check_urls(allowed: list[str], urls: list[str]) -> None:
 COMMAND = Command(
     usage="NAME --verb=VERB... (--resource=RESOURCE... | --non-resource-url=PATH...) [flags]",
     help="Create a role for the whole cluster.",
-    run=_cluster_role,
+    run=_create_cluster_role,
     flags=(
         *CREATE,
         *ROLE,

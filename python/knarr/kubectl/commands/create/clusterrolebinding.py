@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from knarr.client.resources import CLUSTER_ROLE_BINDINGS
-from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects
+from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects_from_flags
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
 from knarr.kubectl.session import Object, Session
 
 
-def _binding(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
-    fields: Object = {"subjects": found} if (found := subjects(flags)) else {}
+def _create_cluster_role_binding(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
+    fields: Object = {"subjects": found} if (found := subjects_from_flags(flags)) else {}
     fields["roleRef"] = {"apiGroup": GROUP, "kind": "ClusterRole", "name": flags.clusterrole}
-    item = draft(session, CLUSTER_ROLE_BINDINGS, metadata(name), **fields)
+    item = new_object(session, CLUSTER_ROLE_BINDINGS, metadata(name), **fields)
     create(session, CLUSTER_ROLE_BINDINGS, item, "failed to create clusterrolebinding: ")
 
 
 COMMAND = Command(
     usage="NAME --clusterrole=NAME [--user=NAME...] [--group=NAME...] [flags]",
     help="Give a cluster role to users, groups and service accounts everywhere.",
-    run=_binding,
+    run=_create_cluster_role_binding,
     flags=(*CREATE, Flag("clusterrole", "The cluster role to give.", required=True), *SUBJECTS),
 )

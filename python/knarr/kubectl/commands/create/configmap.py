@@ -9,18 +9,18 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.generators import sources
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
 from knarr.kubectl.session import Session
 from knarr.values import config_key
 
 
-def _config_map(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
-    sources.check(flags)
+def _create_config_map(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
+    sources.validate_source_flags(flags)
     data: dict[str, str] = {}
     binary: dict[str, str] = {}
-    entries = [*sources.files(flags.from_file), *sources.literals(flags.from_literal)]
-    for key, value in (*entries, *sources.variables(flags.from_env_file, "config")):
+    entries = [*sources.read_files(flags.from_file), *sources.parse_literals(flags.from_literal)]
+    for key, value in (*entries, *sources.read_env_files(flags.from_env_file, "config")):
         if wrong := config_key(key):
             raise CommandError(f'"{key}" is not a valid key name for a ConfigMap: {",".join(wrong)}')
         for field, known in (("Data", data), ("BinaryData", binary)):
@@ -33,16 +33,16 @@ def _config_map(session: Session, line: Line) -> None:
             binary[key] = base64.b64encode(value).decode()
     data, binary = dict(sorted(data.items())), dict(sorted(binary.items()))
     fields = ({"data": data} if data else {}) | ({"binaryData": binary} if binary else {})
-    item = draft(session, CONFIG_MAPS, metadata(name), **fields)
+    item = new_object(session, CONFIG_MAPS, metadata(name), **fields)
     if flags.append_hash:
-        item["metadata"]["name"] = sources.with_hash(item, **{"data": data} | fields)
+        item["metadata"]["name"] = sources.name_with_hash(item, **{"data": data} | fields)
     create(session, CONFIG_MAPS, item, "failed to create configmap: ")
 
 
 COMMAND = Command(
     usage="NAME [--from-file=[KEY=]FILE...] [--from-literal=KEY=VALUE...] [flags]",
     help="Create a config map from files and values.",
-    run=_config_map,
+    run=_create_config_map,
     flags=(*CREATE, sources.FILES, sources.LITERALS, sources.VARIABLES, sources.HASH),
     aliases=("cm",),
 )

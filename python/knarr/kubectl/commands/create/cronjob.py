@@ -5,22 +5,22 @@ from __future__ import annotations
 from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
 from knarr.kubectl.session import Session
 
 
-def _cronjob(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
+def _create_cronjob(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
     pods = template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
     spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": metadata(name), "spec": {"template": pods}}}
-    item = draft(session, CRON_JOBS, metadata(name), spec=spec, status={})
+    item = new_object(session, CRON_JOBS, metadata(name), spec=spec, status={})
     create(session, CRON_JOBS, item, "failed to create cronjob: ")
 
 
 COMMAND = Command(
     usage="NAME --image=IMAGE --schedule='0/5 * * * *' [flags] [-- COMMAND...]",
     help="Create a cron job.",
-    run=_cronjob,
+    run=_create_cronjob,
     flags=(
         *CREATE,
         Flag("image", "The image to run.", required=True),

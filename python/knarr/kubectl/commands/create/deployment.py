@@ -9,14 +9,14 @@ from knarr.client.resources import DEPLOYMENTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
 from knarr.kubectl.session import Session
 
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"  # for random suffixes; no vowels, to avoid forming words
 
 
-def _deployment(session: Session, line: Line) -> None:
-    name, command, flags = name_of(line), line.words[1:], line.flags
+def _create_deployment(session: Session, line: Line) -> None:
+    name, command, flags = name_argument(line), line.words[1:], line.flags
     if len(flags.image) > 1 and command:
         raise CommandError("cannot specify multiple --image options and command")
     ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # only the first container gets it
@@ -31,7 +31,7 @@ def _deployment(session: Session, line: Line) -> None:
         "template": template(containers, labels=labels),
         "strategy": {},
     }
-    item = draft(session, DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})
+    item = new_object(session, DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})
     create(session, DEPLOYMENTS, item, "failed to create deployment: ")
 
 
@@ -47,7 +47,7 @@ def container_name(image: str) -> str:
 COMMAND = Command(
     usage="NAME --image=IMAGE... [flags] [-- COMMAND...]",
     help="Create a deployment.",
-    run=_deployment,
+    run=_create_deployment,
     flags=(
         *CREATE,
         Flag("image", "The image to run. Several images make several containers.", (), commas=True, required=True),

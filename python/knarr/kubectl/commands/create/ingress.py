@@ -9,30 +9,32 @@ from knarr.client.resources import INGRESSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_int_or_string
 from knarr.kubectl.session import Object, Session
 
 _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]+)?)?", re.ASCII)
 
 
-def _ingress(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
-    _check(flags)
+def _create_ingress(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
+    _validate_flags(flags)
     spec: Object = {}
     if flags.class_:
         spec["ingressClassName"] = flags.class_
     if flags.default_backend:
-        spec["defaultBackend"] = _backend(flags.default_backend)
-    if tls := certificates(flags.rule):
+        spec["defaultBackend"] = _parse_backend(flags.default_backend)
+    if tls := parse_tls_entries(flags.rule):
         spec["tls"] = tls
-    if found := rules(flags.rule):
+    if found := parse_rules(flags.rule):
         spec["rules"] = found
     annotations = dict(each.split("=", 1) for each in flags.annotation)
-    item = draft(session, INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}})
+    item = new_object(
+        session, INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}}
+    )
     create(session, INGRESSES, item, "failed to create ingress: ")
 
 
-def _check(flags: Flags) -> None:
+def _validate_flags(flags: Flags) -> None:
     if not flags.default_backend and not flags.rule:
         raise CommandError(
             "not enough information provided: every ingress has to either specify a default-backend (which catches "
@@ -49,7 +51,7 @@ def _check(flags: Flags) -> None:
         raise CommandError("default-backend should be in format servicename:serviceport")
 
 
-def certificates(given: tuple[str, ...]) -> list[Object]:
+def parse_tls_entries(given: tuple[str, ...]) -> list[Object]:
     """The hosts of rules with `tls`, by the secret with their certificate."""
     found: list[Object] = []
     seen = set()
@@ -68,7 +70,7 @@ def certificates(given: tuple[str, ...]) -> list[Object]:
     return found
 
 
-def rules(given: tuple[str, ...]) -> list[Object]:
+def parse_rules(given: tuple[str, ...]) -> list[Object]:
     """A rule for each host, with its paths."""
     hosts: dict[str, list[Object]] = {}
     for rule in given:
@@ -78,23 +80,23 @@ def rules(given: tuple[str, ...]) -> list[Object]:
         entry = {
             "path": f"/{path.removesuffix('*')}",
             "pathType": "Prefix" if prefix else "Exact",
-            "backend": _backend(service),
+            "backend": _parse_backend(service),
         }
         hosts.setdefault(host, []).append(entry)
     return [({"host": host} if host else {}) | {"http": {"paths": paths}} for host, paths in hosts.items()]
 
 
-def _backend(text: str) -> Object:
+def _parse_backend(text: str) -> Object:
     """Parse a backend such as `web:80` or `web:http`."""
     service, port = text.split(":")[:2]
-    number = number_or_name(port)
+    number = parse_int_or_string(port)
     return {"service": {"name": service, "port": {"number" if isinstance(number, int) else "name": number}}}
 
 
 COMMAND = Command(
     usage="NAME --rule=HOST/PATH=SERVICE:PORT[,tls[=SECRET]]... [flags]",
     help="Create an ingress.",
-    run=_ingress,
+    run=_create_ingress,
     flags=(
         *CREATE,
         Flag("class", "The ingress class."),

@@ -6,12 +6,12 @@ from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
 from knarr.kubectl.session import Object, Session
 
 
-def _job(session: Session, line: Line) -> None:
-    name, command, flags = name_of(line), line.words[1:], line.flags
+def _create_job(session: Session, line: Line) -> None:
+    name, command, flags = name_argument(line), line.words[1:], line.flags
     if bool(flags.image) == bool(flags.from_):
         raise CommandError("either --image or --from must be specified")
     if command and flags.from_:
@@ -20,7 +20,7 @@ def _job(session: Session, line: Line) -> None:
         item = _job_from_cronjob(session, name, flags.from_)
     else:
         spec = {"template": template([container(name, flags.image, command)], restart="Never")}
-        item = draft(session, JOBS, metadata(name), spec=spec, status={})
+        item = new_object(session, JOBS, metadata(name), spec=spec, status={})
     create(session, JOBS, item, "failed to create job: ")
 
 
@@ -46,13 +46,13 @@ def _job_from_cronjob(session: Session, name: str, source: str) -> Object:
             "controller": True,
         }
     ]
-    return draft(session, JOBS, meta, spec=pattern["spec"], status={})
+    return new_object(session, JOBS, meta, spec=pattern["spec"], status={})
 
 
 COMMAND = Command(
     usage="NAME (--image=IMAGE [-- COMMAND...] | --from=cronjob/NAME) [flags]",
     help="Create a job.",
-    run=_job,
+    run=_create_job,
     flags=(
         *CREATE,
         Flag("image", "The image to run."),

@@ -8,13 +8,13 @@ from knarr.client.resources import POD_DISRUPTION_BUDGETS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_int_or_string
 from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.session import Session
 
 
-def _budget(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
+def _create_disruption_budget(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
     if not flags.selector:
         raise CommandError("a selector must be specified")
     limits = {"min-available": flags.min_available, "max-unavailable": flags.max_unavailable}
@@ -26,16 +26,16 @@ def _budget(session: Session, line: Line) -> None:
     if not re.fullmatch("[0-9]+%?", limits[given[0]]):
         raise CommandError(f"invalid format specified for {given[0]}")
     field = "minAvailable" if flags.min_available else "maxUnavailable"
-    spec = {field: number_or_name(limits[given[0]]), "selector": label_selector(flags.selector)}
+    spec = {field: parse_int_or_string(limits[given[0]]), "selector": label_selector(flags.selector)}
     status = {"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0}
-    item = draft(session, POD_DISRUPTION_BUDGETS, metadata(name), spec=spec, status=status)
+    item = new_object(session, POD_DISRUPTION_BUDGETS, metadata(name), spec=spec, status=status)
     create(session, POD_DISRUPTION_BUDGETS, item, "failed to create poddisruptionbudgets: ")
 
 
 COMMAND = Command(
     usage="NAME --selector=LABELS (--min-available=N | --max-unavailable=N) [flags]",
     help="Create a pod disruption budget.",
-    run=_budget,
+    run=_create_disruption_budget,
     flags=(
         *CREATE,
         Flag("min-available", "How many of the pods must stay available: a number or a percentage."),

@@ -6,27 +6,27 @@ from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, amounts, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_quantities
 from knarr.kubectl.session import Object, Session
 
 
-def _quota(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
+def _create_quota(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
     spec: Object = {}
-    if hard := amounts(flags.hard):
+    if hard := parse_quantities(flags.hard):
         spec["hard"] = hard
     if flags.scopes:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:
             raise CommandError('invalid resource quota scope ""')
-    item = draft(session, RESOURCE_QUOTAS, metadata(name), spec=spec, status={})
+    item = new_object(session, RESOURCE_QUOTAS, metadata(name), spec=spec, status={})
     create(session, RESOURCE_QUOTAS, item, "failed to create quota: ")
 
 
 COMMAND = Command(
     usage="NAME [--hard=pods=3,requests.cpu=2] [--scopes=BestEffort] [flags]",
     help="Create a resource quota.",
-    run=_quota,
+    run=_create_quota,
     flags=(
         *CREATE,
         Flag("hard", "What the namespace may use: 'pods=3,requests.cpu=2'."),

@@ -3,29 +3,29 @@
 from __future__ import annotations
 
 from knarr.client.resources import ROLE_BINDINGS
-from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects
+from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects_from_flags
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
 from knarr.kubectl.session import Object, Session
 
 
-def _binding(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
+def _create_role_binding(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
     if bool(flags.clusterrole) == bool(flags.role):
         raise CommandError("exactly one of clusterrole or role must be specified")
     kind, role = ("Role", flags.role) if flags.role else ("ClusterRole", flags.clusterrole)
-    fields: Object = {"subjects": found} if (found := subjects(flags)) else {}
+    fields: Object = {"subjects": found} if (found := subjects_from_flags(flags)) else {}
     fields["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": role}
-    item = draft(session, ROLE_BINDINGS, metadata(name), **fields)
+    item = new_object(session, ROLE_BINDINGS, metadata(name), **fields)
     create(session, ROLE_BINDINGS, item, "failed to create rolebinding: ")
 
 
 COMMAND = Command(
     usage="NAME (--role=NAME | --clusterrole=NAME) [--user=NAME...] [--group=NAME...] [flags]",
     help="Give a role to users, groups and service accounts in a namespace.",
-    run=_binding,
+    run=_create_role_binding,
     flags=(
         *CREATE,
         Flag("clusterrole", "The cluster role to give."),

@@ -10,16 +10,16 @@ from knarr.client.resources import SERVICE_ACCOUNTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import name_of
+from knarr.kubectl.generators.objects import name_argument
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.session import Object, Session
 
 _BINDABLE_KINDS: Final = ("Node", "Pod", "Secret")
 
 
-def _token(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
-    _check(flags)
+def _create_token(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
+    _validate_flags(flags)
     spec: Object = {"audiences": list(flags.audience) or None}
     if flags.duration:
         spec["expirationSeconds"] = int(flags.duration)
@@ -40,7 +40,7 @@ def _token(session: Session, line: Line) -> None:
         session.say(token, end="\n" if sys.stdout.isatty() else "")
 
 
-def _check(flags: Flags) -> None:
+def _validate_flags(flags: Flags) -> None:
     if flags.duration < 0:
         raise CommandError("--duration must be greater than or equal to 0")
     if flags.duration % 1:
@@ -60,7 +60,7 @@ def _check(flags: Flags) -> None:
 COMMAND = Command(
     usage="SERVICE-ACCOUNT [flags]",
     help="Print a new token of a service account.",
-    run=_token,
+    run=_create_token,
     flags=(
         *PRINT,
         Flag("audience", "Who accepts the token; may be repeated. By default the API server.", ()),

@@ -8,13 +8,13 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.generators.objects import draft_printer
+from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import PRINT
 from knarr.kubectl.resource.builder import FILES, SELECTOR
-from knarr.kubectl.resource.mutation import field_manager, query
-from knarr.kubectl.resource.update import Change, difference, fetch_all
+from knarr.kubectl.resource.mutation import field_manager, write_params
+from knarr.kubectl.resource.update import Change, fetch_all, strategic_diff
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.rollouts import check
+from knarr.kubectl.workloads.rollouts import require_resource
 
 #: Flags of pause, resume and restart.
 FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
@@ -23,8 +23,8 @@ FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
 def patch_workloads(session: Session, line: Line, change: Change, done: str) -> None:
     """Patch each workload, for pause, resume and restart. change: mutates an object, or raises CommandError. Raises the
     errors of all objects."""
-    check(line)
-    show = draft_printer(session, done)
+    require_resource(line)
+    show = typed_printer(session, done)
     items, errors = fetch_all(session, line, lists=True)
     if not items and not errors:
         session.warn(f"No resources found in {session.namespace} namespace.")
@@ -32,7 +32,7 @@ def patch_workloads(session: Session, line: Line, change: Change, done: str) -> 
         after = deepcopy(before)
         try:
             change(after)
-            show(session.patch(place.path(), "strategic", difference(before, after), query(line.flags)))
+            show(session.patch(place.path(), "strategic", strategic_diff(before, after), write_params(line.flags)))
         except CommandError as error:
             errors.append(CommandError(f'error: {place.served.resource.group_resource} "{place.name}" {error}'))
         except ApiError as error:

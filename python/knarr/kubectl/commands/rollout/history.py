@@ -5,16 +5,16 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import draft_printer
+from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.printers.tabwriter import align
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check, check_kind, describe_template, revisions
+from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check_kind, describe_template, require_resource, revisions
 
 
 def _history(session: Session, line: Line) -> None:
-    check(line)
+    require_resource(line)
     wanted = line.flags.revision
     if wanted < 0:
         raise CommandError(f"revision must be a positive integer: {wanted}")
@@ -27,15 +27,15 @@ def _history(session: Session, line: Line) -> None:
             raise CommandError("unable to find the specified revision")
         if line.flags.output:
             for each in chosen:
-                draft_printer(session, "")(_object_at_revision(item.object, each))
+                typed_printer(session, "")(_object_at_revision(item.object, each))
         else:
             told = f"with revision #{wanted}" if wanted else ""
-            printer(session, f"{told}\n{_text(chosen, detailed=bool(wanted))}")(item.object)
+            printer(session, f"{told}\n{_format_history(chosen, detailed=bool(wanted))}")(item.object)
 
     for_each(session, line, show, lists=True)
 
 
-def _text(found: list[Revision], *, detailed: bool) -> str:
+def _format_history(found: list[Revision], *, detailed: bool) -> str:
     if not found:
         return "No rollout history found."
     if detailed:

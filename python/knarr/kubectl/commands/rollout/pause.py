@@ -10,10 +10,10 @@ from knarr.kubectl.session import Object, Session
 
 
 def _pause(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _change, "paused")
+    patch_workloads(session, line, _set_paused, "paused")
 
 
-def _change(item: Object) -> None:
+def _set_paused(item: Object) -> None:
     if item["kind"] != "Deployment":
         raise CommandError("pausing is not supported")
     if item["spec"].get("paused"):

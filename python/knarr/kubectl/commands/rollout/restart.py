@@ -12,10 +12,10 @@ from knarr.kubectl.session import Object, Session
 
 
 def _restart(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _change, "restarted")
+    patch_workloads(session, line, _set_restarted_at, "restarted")
 
 
-def _change(item: Object) -> None:
+def _set_restarted_at(item: Object) -> None:
     """Set the template's restartedAt annotation, which triggers a rollout."""
     if item["kind"] not in ("Deployment", "DaemonSet", "StatefulSet"):
         raise CommandError("restarting is not supported")

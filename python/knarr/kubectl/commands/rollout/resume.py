@@ -10,10 +10,10 @@ from knarr.kubectl.session import Object, Session
 
 
 def _resume(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _change, "resumed")
+    patch_workloads(session, line, _clear_paused, "resumed")
 
 
-def _change(item: Object) -> None:
+def _clear_paused(item: Object) -> None:
     if item["kind"] != "Deployment":
         raise CommandError("resuming is not supported")
     if not item["spec"].get("paused"):

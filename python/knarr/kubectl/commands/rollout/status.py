@@ -8,22 +8,22 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.workloads.rollouts import check, status
+from knarr.kubectl.workloads.rollouts import require_resource, status
 
 
 def _status(session: Session, line: Line) -> None:
-    check(line)
+    require_resource(line)
     if line.flags.revision < 0:
         raise CommandError(f"revision must be a positive integer: {line.flags.revision}")
 
     def follow(item: Item) -> None:
-        _follow(session, item.place, line.flags)
+        _watch_rollout(session, item.place, line.flags)
 
     if not for_each(session, line, follow, lists=True):
         session.warn(f"No resources found in {session.namespace} namespace.")
 
 
-def _follow(session: Session, place: Place, flags: Flags) -> None:
+def _watch_rollout(session: Session, place: Place, flags: Flags) -> None:
     """Print each state until the rollout is complete. Raises CommandError."""
     for item in states(session, place, flags.timeout):
         if item is None:

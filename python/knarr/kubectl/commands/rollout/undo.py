@@ -16,9 +16,9 @@ from knarr.kubectl.workloads.rollouts import (
     HASH,
     REVISION,
     Revision,
-    check,
     check_kind,
     describe_template,
+    require_resource,
     revisions,
     same_template,
 )
@@ -35,7 +35,7 @@ _KEPT_ANNOTATIONS: Final = (
 
 
 def _undo(session: Session, line: Line) -> None:
-    check(line)
+    require_resource(line)
     how = dry_run(line.flags)
 
     def undo(item: Item) -> None:

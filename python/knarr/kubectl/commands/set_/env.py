@@ -20,16 +20,16 @@ from knarr.values import variable
 _SOURCES: Final = {"Secret": "secretKeyRef", "ConfigMap": "configMapKeyRef"}
 
 
-def _env(session: Session, line: Line) -> None:
+def _set_env(session: Session, line: Line) -> None:
     flags = line.flags
-    resources, words = _split(line.words)
+    resources, words = _split_arguments(line.words)
     if not flags.filename and not resources:
         raise CommandError("one or more resources must be specified as <resource> <name> or <resource>/<name>")
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")
     if flags.keys and not flags.from_:
         raise CommandError("when specifying --keys, a configmap or secret must be provided with --from")
-    wanted, removed = parse([*flags.env, *words])
+    wanted, removed = parse_env_changes([*flags.env, *words])
     if flags.from_:
         wanted += _import_variables(session, flags)
     wanted = [each | {"name": flags.prefix + each["name"]} for each in wanted]
@@ -46,7 +46,7 @@ def _env(session: Session, line: Line) -> None:
             changed = update_variables(env, wanted, removed)
             if flags.list:
                 session.say(f"# {item['kind']} {item['metadata']['name']}, container {container['name']}")
-                _list(session, item, container, changed)
+                _print_variables(session, item, container, changed)
             elif changed or env:
                 container["env"] = changed
 
@@ -54,7 +54,7 @@ def _env(session: Session, line: Line) -> None:
     set_fields(session, line, resources, change, done="env updated", failure=failure)
 
 
-def _split(words: list[str]) -> tuple[list[str], list[str]]:
+def _split_arguments(words: list[str]) -> tuple[list[str], list[str]]:
     """Split the arguments into object names and variable changes."""
     about = [bool(re.fullmatch(r"(?s).+=.*", word)) or word.endswith("-") for word in words]
     first = about.index(True) if True in about else len(words)
@@ -63,7 +63,7 @@ def _split(words: list[str]) -> tuple[list[str], list[str]]:
     return words[:first], words[first:]
 
 
-def parse(words: list[str]) -> tuple[list[Object], list[str]]:
+def parse_env_changes(words: list[str]) -> tuple[list[Object], list[str]]:
     """The variables to set (`A=b`, or `-` for lines of standard input) and the names to remove (`A-`). Raises
     CommandError."""
     wanted: list[Object] = []
@@ -71,7 +71,7 @@ def parse(words: list[str]) -> tuple[list[Object], list[str]]:
     for word in words:
         name, equals, value = word.partition("=")
         if word == "-":
-            wanted += _read()
+            wanted += _read_stdin_variables()
         elif equals:
             if wrong := variable(name):
                 raise CommandError(f'"{name}" is not a valid key name: {";".join(wrong)}')
@@ -85,7 +85,7 @@ def parse(words: list[str]) -> tuple[list[Object], list[str]]:
     return wanted, removed
 
 
-def _read() -> Iterator[Object]:
+def _read_stdin_variables() -> Iterator[Object]:
     for line in sys.stdin:
         name, equals, value = line.rstrip("\n").partition("#")[0].partition("=")
         if equals:
@@ -129,7 +129,7 @@ def update_variables(env: list[Object], wanted: list[Object], removed: list[str]
     return [*kept.values(), *(new[name] for name in reversed(new) if name not in kept)]
 
 
-def _list(session: Session, item: Object, container: Object, env: list[Object]) -> None:
+def _print_variables(session: Session, item: Object, container: Object, env: list[Object]) -> None:
     failures: dict[str, list[str]] = {}
     for each in env:
         if session.flags.resolve and "valueFrom" in each:
@@ -138,7 +138,7 @@ def _list(session: Session, item: Object, container: Object, env: list[Object]) 
             except (ApiError, CommandError) as error:
                 reason = error.message if isinstance(error, ApiError) else str(error)
                 failures.setdefault(reason, []).append(each["name"])
-        session.say(_line(each))
+        session.say(_format_variable(each))
     for names, reason in sorted((", ".join(sorted(names)), reason) for reason, names in failures.items()):
         session.warn(f"error retrieving reference for {names}: {reason}")
 
@@ -172,7 +172,7 @@ def _resolve_value(session: Session, item: Object, container: Object, source: Ob
     raise CommandError("invalid valueFrom")
 
 
-def _line(found: Object) -> str:
+def _format_variable(found: Object) -> str:
     source = found.get("valueFrom")
     if source is None:
         return f"{found['name']}={found.get('value', '')}"
@@ -195,7 +195,7 @@ def _line(found: Object) -> str:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [NAME=VALUE...] [NAME-...] [--list] [flags]",
     help="Change the environment variables of containers. NAME- removes one.",
-    run=_env,
+    run=_set_env,
     flags=(
         *SET,
         CONTAINERS,

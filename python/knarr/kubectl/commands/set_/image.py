@@ -5,14 +5,14 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.resource.label_annotate import split
+from knarr.kubectl.resource.label_annotate import split_arguments
 from knarr.kubectl.resource.update import SET, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
-def _image(session: Session, line: Line) -> None:
-    resources, words = split(line.words, "image")
-    images = _images(words)
+def _set_image(session: Session, line: Line) -> None:
+    resources, words = split_arguments(line.words, "image")
+    images = _parse_images(words)
     if not images:
         raise CommandError("at least one image update is required")
     if len(images) > 1 and "*" in images:
@@ -40,7 +40,7 @@ def _image(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _images(words: list[str]) -> dict[str, str]:
+def _parse_images(words: list[str]) -> dict[str, str]:
     wrong = [word for word in words if "=" not in word[1:]]
     if wrong:
         raise CommandError(f"invalid image format: {', '.join(wrong)}")
@@ -50,6 +50,6 @@ def _images(words: list[str]) -> dict[str, str]:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) CONTAINER=IMAGE... [flags]",
     help="Change the images of containers. The container * stands for all of them.",
-    run=_image,
+    run=_set_image,
     flags=SET,
 )

@@ -5,18 +5,18 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import amounts
+from knarr.kubectl.generators.objects import parse_quantities
 from knarr.kubectl.resource.update import CONTAINERS, SET, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
-def _resources(session: Session, line: Line) -> None:
+def _set_resources(session: Session, line: Line) -> None:
     flags = line.flags
     if not flags.limits and not flags.requests:
         raise CommandError(
             "you must specify an update to requests or limits (in the form of --requests/--limits)",
         )
-    wanted = {"limits": amounts(flags.limits), "requests": amounts(flags.requests)}
+    wanted = {"limits": parse_quantities(flags.limits), "requests": parse_quantities(flags.requests)}
 
     def change(item: Object) -> None:
         containers = list(matching_containers(pod_spec(item), flags.containers))
@@ -35,7 +35,7 @@ def _resources(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [--limits=cpu=1,memory=1Gi] [--requests=cpu=100m] [flags]",
     help="Change what containers request, and their limits.",
-    run=_resources,
+    run=_set_resources,
     flags=(
         *SET,
         CONTAINERS,

@@ -13,7 +13,7 @@ from knarr.kubectl.resource.update import SET, set_fields
 from knarr.kubectl.session import Object, Session
 
 
-def _selector(session: Session, line: Line) -> None:
+def _set_selector(session: Session, line: Line) -> None:
     if not line.words:
         raise CommandError("one selector is required")
     *resources, text = line.words
@@ -34,7 +34,7 @@ def _selector(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="(SERVICE | -f FILE) LABELS [flags]",
     help="Change which pods belong to a service.",
-    run=_selector,
+    run=_set_selector,
     flags=(
         *(replace(flag, default=True) if flag is RECURSIVE else flag for flag in SET),
         Flag("resource-version", "Only change the service if it has this resource version."),

@@ -9,7 +9,7 @@ from knarr.kubectl.resource.update import SET, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
-def _account(session: Session, line: Line) -> None:
+def _set_service_account(session: Session, line: Line) -> None:
     if not line.words:
         raise CommandError("serviceaccount is required")
     *resources, account = line.words
@@ -24,7 +24,7 @@ def _account(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) ACCOUNT [flags]",
     help="Change the service account of pods.",
-    run=_account,
+    run=_set_service_account,
     flags=SET,
     aliases=("sa",),
 )

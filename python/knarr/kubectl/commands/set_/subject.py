@@ -10,7 +10,7 @@ from knarr.kubectl.resource.update import SET, set_fields
 from knarr.kubectl.session import Object, Session
 
 
-def _subject(session: Session, line: Line) -> None:
+def _set_subject(session: Session, line: Line) -> None:
     flags = line.flags
     if not (flags.user or flags.group or flags.serviceaccount):
         raise CommandError("you must specify at least one value of user, group or serviceaccount")
@@ -35,6 +35,6 @@ def _subject(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [--user=NAME...] [--group=NAME...] [flags]",
     help="Add users, groups and service accounts to role bindings.",
-    run=_subject,
+    run=_set_subject,
     flags=(*SET, *SUBJECTS),
 )

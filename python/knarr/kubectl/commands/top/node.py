@@ -12,11 +12,11 @@ from knarr.kubectl.printers.metrics import (
     SHOW_SWAP,
     SORT_BY,
     Usage,
-    cells,
-    check,
     fetch_metrics,
-    order,
+    format_usage,
     total_usage,
+    usage_sort_key,
+    validate_top_arguments,
 )
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import SELECTOR
@@ -27,7 +27,7 @@ _UNKNOWN = "<unknown>"
 
 def _top(session: Session, line: Line) -> None:
     flags = line.flags
-    name = check(line, f"{session.program} top node")
+    name = validate_top_arguments(line, f"{session.program} top node")
     if name and flags.selector:
         raise CommandError("only one of NAME or --selector can be provided")
     query = {"labelSelector": flags.selector}
@@ -40,7 +40,7 @@ def _top(session: Session, line: Line) -> None:
     usage = {each["metadata"]["name"]: total_usage([each["usage"]]) for each in metrics}
     head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"] + ["SWAP(bytes)", "SWAP(%)"] * flags.show_swap
     rows = [] if flags.no_headers else [head]
-    for node in sorted(usage, key=lambda node: (order(flags.sort_by, usage[node]), node)):
+    for node in sorted(usage, key=lambda node: (usage_sort_key(flags.sort_by, usage[node]), node)):
         rows.append([node, *_usage_cells(usage[node], room.get(node, {}), swap=flags.show_swap)])
     rows += [[node, *[_UNKNOWN] * (len(head) - 1)] for node in sorted(room.keys() - usage.keys())]
     session.say(Table().lines([*row, ""] for row in rows), end="")
@@ -57,7 +57,7 @@ def _node_resources(node: Object, field: str) -> Usage:
 def _usage_cells(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
     """Format cells such as `250m`, `6%`, `128Mi`, `1%`. room: the node's resources; empty if it was just deleted."""
     shares = []
-    for name, cell in zip(usage, cells(usage, swap=swap), strict=False):
+    for name, cell in zip(usage, format_usage(usage, swap=swap), strict=False):
         if name in room:
             shares += [cell, _percent(usage[name], room[name])]
         else:

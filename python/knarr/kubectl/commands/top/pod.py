@@ -13,11 +13,11 @@ from knarr.kubectl.printers.metrics import (
     PROTOBUF,
     SHOW_SWAP,
     SORT_BY,
-    cells,
-    check,
     fetch_metrics,
-    order,
+    format_usage,
     total_usage,
+    usage_sort_key,
+    validate_top_arguments,
 )
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
@@ -28,56 +28,56 @@ _DELAY_SECONDS = 120  # how long a new pod may lack metrics
 
 def _top(session: Session, line: Line) -> None:
     flags, query = line.flags, selectors(line.flags)
-    name = check(line, f"{session.program} top pod")
+    name = validate_top_arguments(line, f"{session.program} top pod")
     if name and any(query.values()):
         raise CommandError("only one of NAME or selector can be provided")
     pods = "pods" if flags.all_namespaces else f"namespaces/{session.namespace}/pods"
     metrics = fetch_metrics(session, pods, name, query)
     if not metrics:
-        _check_age(session, pods, query)
+        _explain_missing_metrics(session, pods, query)
         session.warn("No resources found" + ("" if flags.all_namespaces else f" in {session.namespace} namespace."))
         return
     usage = [(pod, total_usage(container["usage"] for container in pod["containers"])) for pod in metrics]
-    usage.sort(key=lambda pair: (order(flags.sort_by, pair[1]), *_place(pair[0])))
+    usage.sort(key=lambda pair: (usage_sort_key(flags.sort_by, pair[1]), *_namespace_and_name(pair[0])))
     rows: list[list[str]] = []
     swap = flags.show_swap
     for pod, total in usage:
-        namespace, name = _place(pod)
+        namespace, name = _namespace_and_name(pod)
         before = [namespace] if flags.all_namespaces else []
         if flags.containers:
-            rows += [[*before, name, *row] for row in _containers(pod, flags.sort_by, swap=swap)]
+            rows += [[*before, name, *row] for row in _container_rows(pod, flags.sort_by, swap=swap)]
         else:
-            rows.append([*before, name, *cells(total, swap=swap)])
+            rows.append([*before, name, *format_usage(total, swap=swap)])
     head = ["NAMESPACE"] * flags.all_namespaces + ["POD"] * flags.containers + ["NAME", "CPU(cores)", "MEMORY(bytes)"]
     head += ["SWAP(bytes)"] * swap
     if flags.sum:
         empty = [""] * (len(head) - 2)
         rows += [
             [*empty, "________", "________"],
-            [*empty, *cells(total_usage(total for _, total in usage), swap=swap)],
+            [*empty, *format_usage(total_usage(total for _, total in usage), swap=swap)],
         ]
     if not flags.no_headers:
         rows.insert(0, head)
     session.say(Table().lines([*row, ""] for row in rows), end="")
 
 
-def _place(pod: Object) -> tuple[str, str]:
+def _namespace_and_name(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 
-def _containers(pod: Object, sort_by: str, *, swap: bool) -> list[list[str]]:
+def _container_rows(pod: Object, sort_by: str, *, swap: bool) -> list[list[str]]:
     usage = [(container["name"], total_usage([container["usage"]])) for container in pod["containers"]]
-    usage.sort(key=lambda pair: (order(sort_by, pair[1]), pair[0]))
-    return [[name, *cells(amounts, swap=swap)] for name, amounts in usage]
+    usage.sort(key=lambda pair: (usage_sort_key(sort_by, pair[1]), pair[0]))
+    return [[name, *format_usage(amounts, swap=swap)] for name, amounts in usage]
 
 
-def _check_age(session: Session, pods: str, query: Params) -> None:
+def _explain_missing_metrics(session: Session, pods: str, query: Params) -> None:
     """Raises CommandError if there are pods, and says whether it is too early for their metrics."""
     found = session.get(f"/api/v1/{pods}", query).get("items") or []
     for pod in found:
         age = (datetime.now(UTC) - parse_timestamp(pod["metadata"]["creationTimestamp"])).total_seconds()
         if age > _DELAY_SECONDS:
-            namespace, name = _place(pod)
+            namespace, name = _namespace_and_name(pod)
             raise CommandError(f"Metrics not available for pod {namespace}/{name}, age: {duration(age)}")
     if found:
         raise CommandError("metrics not available yet")

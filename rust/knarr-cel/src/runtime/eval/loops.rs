@@ -15,7 +15,7 @@ impl<'a> Evaluator<'a, '_> {
             left = left.saturating_sub(1);
             run.variables.push(first);
             run.variables.extend(second);
-            let done = run.step(part, &mut found);
+            let done = run.run_iteration(part, &mut found);
             run.variables.truncate(outside);
             // A loop that stops before its last element pays for one more test of its condition.
             if done? && left > 0 {
@@ -42,7 +42,7 @@ impl<'a> Evaluator<'a, '_> {
                     }
                 }
             }
-            other => return eval_error(format!("got '{}', expected iterable type", go_type(other))),
+            other => return eval_error(format!("got '{}', expected iterable type", go_type_name(other))),
         }
         self.charge(if part.kind == LoopKind::ExistsOne { 2 } else { 1 })?;
         found.finish(part.kind)
@@ -50,7 +50,7 @@ impl<'a> Evaluator<'a, '_> {
 
     /// Runs one iteration and returns whether it decides the result. Costs follow the macro's expansion (`ast::Fold`),
     /// in which an error is stored in the accumulator and the loop continues.
-    fn step(&mut self, part: &'a Loop, found: &mut Accumulator<'a>) -> Result<bool> {
+    fn run_iteration(&mut self, part: &'a Loop, found: &mut Accumulator<'a>) -> Result<bool> {
         if let Some(filter) = &part.filter {
             match self.try_eval(filter)?.and_then(to_bool) {
                 Ok(true) => {}
@@ -63,7 +63,7 @@ impl<'a> Evaluator<'a, '_> {
         }
         self.charge(part.kind.condition_cost())?;
         let value = self.try_eval(&part.body)?;
-        value.iter().try_for_each(|value| self.memory.count(value))?;
+        value.iter().try_for_each(|value| self.memory.charge_value(value))?;
         let outcome = match part.kind {
             LoopKind::All | LoopKind::Exists => {
                 self.charge(1)?;
@@ -87,13 +87,13 @@ impl<'a> Evaluator<'a, '_> {
             LoopKind::Map => {
                 self.charge(3)?;
                 let key = self.variables.iter().rev().nth(1).cloned().unwrap_or(Val::Null);
-                value.and_then(|value| lists::insert(&mut found.map, key, value))
+                value.and_then(|value| lists::insert_new_key(&mut found.map, key, value))
             }
             LoopKind::Entries => {
                 self.charge(2)?;
                 value.and_then(|entries| match entries {
                     Val::Map(entries) => {
-                        entries.iter().try_for_each(|(key, value)| lists::insert(&mut found.map, key, value?))
+                        entries.iter().try_for_each(|(key, value)| lists::insert_new_key(&mut found.map, key, value?))
                     }
                     _ => no_overload(),
                 })
@@ -107,7 +107,7 @@ impl<'a> Evaluator<'a, '_> {
 }
 
 /// The Go type name that Kubernetes reports for a value other than a list or map.
-fn go_type(value: &Val<'_>) -> &'static str {
+fn go_type_name(value: &Val<'_>) -> &'static str {
     match value {
         Val::Null => "types.Null",
         Val::Bool(_) => "types.Bool",

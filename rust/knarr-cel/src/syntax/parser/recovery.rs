@@ -32,13 +32,13 @@ impl Parser<'_> {
             self.advance();
             return self.parse_expr();
         }
-        Ok(self.skip())
+        Ok(self.skip_invalid_expression())
     }
 
     /// Skips to a token that may follow an expression.
-    pub(super) fn skip(&mut self) -> Id {
+    pub(super) fn skip_invalid_expression(&mut self) -> Id {
         let at = self.token().start as u32;
-        while !self.may_follow(self.open > 0) {
+        while !self.can_follow_expression(self.open > 0) {
             self.advance();
             self.recovering = true;
         }
@@ -46,7 +46,7 @@ impl Parser<'_> {
     }
 
     /// Whether the next token may follow an expression. `inside` is set within brackets.
-    fn may_follow(&self, inside: bool) -> bool {
+    fn can_follow_expression(&self, inside: bool) -> bool {
         match self.peek() {
             Kind::End => true,
             Kind::Symbol(")" | "]" | "}" | "," | ":") => inside,
@@ -56,14 +56,14 @@ impl Parser<'_> {
     }
 
     pub(super) fn expect(&mut self, sign: &str) -> Result<u32, Abort> {
-        if let Some(at) = self.take(sign) {
+        if let Some(at) = self.consume_symbol(sign) {
             return Ok(at);
         }
         let at = self.token().start as u32;
         let follows = match sign {
             ":" => starts_expression(self.peek()),
             _ if self.peek() == Kind::End => self.open == 1,
-            _ => self.may_follow(self.open > 1),
+            _ => self.can_follow_expression(self.open > 1),
         };
         if matches!(self.peek_after(1), Kind::Symbol(s) if s == sign) {
             self.syntax_error(&format!("extraneous input '{}' expecting '{sign}'", self.token_text()));

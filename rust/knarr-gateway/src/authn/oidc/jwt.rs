@@ -65,23 +65,24 @@ impl<'a> Jwt<'a> {
                 return Err(format!("{name} is not a string"));
             }
         }
-        let given = self.claims.get("aud").map_or(Some(Vec::new()), strings).ok_or("aud is not a list of strings")?;
+        let given =
+            self.claims.get("aud").map_or(Some(Vec::new()), claim_strings).ok_or("aud is not a list of strings")?;
         if !given.iter().any(|audience| audiences.contains(audience)) {
             return Err(format!("expected audience in {audiences:?} got {given:?}"));
         }
-        self.time("iat")?;
-        let expires = self.time("exp")?.unwrap_or(0);
+        self.time_claim("iat")?;
+        let expires = self.time_claim("exp")?.unwrap_or(0);
         if now >= expires {
             return Err("token is expired".to_owned());
         }
-        if self.time("nbf")?.is_some_and(|begins| now + NOT_BEFORE_LEEWAY_SECONDS < begins) {
+        if self.time_claim("nbf")?.is_some_and(|begins| now + NOT_BEFORE_LEEWAY_SECONDS < begins) {
             return Err("token is not valid yet".to_owned());
         }
         Ok(expires)
     }
 
     /// Reads a time claim as seconds since the epoch. Some providers send it as a string.
-    fn time(&self, claim: &str) -> Result<Option<i64>, String> {
+    fn time_claim(&self, claim: &str) -> Result<Option<i64>, String> {
         let Some(value) = self.claims.get(claim).filter(|value| !value.is_null()) else { return Ok(None) };
         let number = value.as_f64().or_else(|| json::from_slice(value.as_str()?.as_bytes()).ok()?.as_f64());
         let seconds = number.ok_or_else(|| format!("{claim} is not a number"))?;
@@ -113,7 +114,7 @@ impl<'a> Jwt<'a> {
 }
 
 /// A claim that is a string, a list of strings, or null.
-pub fn strings(claim: &Value) -> Option<Vec<String>> {
+pub fn claim_strings(claim: &Value) -> Option<Vec<String>> {
     match claim {
         Value::Null => Some(Vec::new()),
         Value::List(items) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),

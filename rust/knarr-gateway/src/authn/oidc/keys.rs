@@ -75,7 +75,7 @@ impl KeySet {
     pub fn start(source: Source, runtime: &Handle) -> Self {
         let fetched = watch::Sender::new(FetchState::default());
         let shared = Arc::new(Shared { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
-        let task = runtime.spawn(shared.clone().keep_current()).abort_handle();
+        let task = runtime.spawn(shared.clone().refresh_loop()).abort_handle();
         Self { shared, waiting: Semaphore::new(WAITING_MAX), task }
     }
 
@@ -124,10 +124,10 @@ impl KeySet {
 }
 
 impl Shared {
-    async fn keep_current(self: Arc<Self>) {
+    async fn refresh_loop(self: Arc<Self>) {
         loop {
             self.started.fetch_add(1, Ordering::SeqCst);
-            let result = timeout(FETCH_TIMEOUT, self.source.keys()).await;
+            let result = timeout(FETCH_TIMEOUT, self.source.fetch_keys()).await;
             let result = result.unwrap_or_else(|_| Err(format!("no response in {} s", FETCH_TIMEOUT.as_secs())));
             let interval = if result.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
             if let Some(error) = result.as_ref().err().filter(|error| self.fetched.borrow().error != **error) {
@@ -156,21 +156,21 @@ impl Source {
         Self { issuer: issuer.to_owned(), discovery, tls }
     }
 
-    async fn keys(&self) -> Result<Vec<Key>, String> {
-        let discovery = self.document(&self.discovery).await?;
+    async fn fetch_keys(&self) -> Result<Vec<Key>, String> {
+        let discovery = self.fetch_document(&self.discovery).await?;
         let issuer = discovery.str_at(&["issuer"]);
         if issuer != self.issuer {
             return Err(format!("the provider calls itself {issuer:?}, not {:?}", self.issuer));
         }
         let url = discovery.str_at(&["jwks_uri"]);
-        let set = self.document(url).await?;
+        let set = self.fetch_document(url).await?;
         if set.get("keys").and_then(Value::as_list).is_none() {
             return Err(format!("GET {url:?}: not a set of keys"));
         }
         Ok(items(&set, &["keys"]).iter().filter_map(Key::parse).collect())
     }
 
-    async fn document(&self, url: &str) -> Result<Value, String> {
+    async fn fetch_document(&self, url: &str) -> Result<Value, String> {
         self.follow_redirects(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))
     }
 

@@ -9,7 +9,7 @@ use knarr_cel::{Expression, Type, Val, Variable};
 use knarr_value::{Map, Value, value};
 
 use super::items;
-use super::jwt::strings;
+use super::jwt::claim_strings;
 
 /// Kubernetes' CEL cost limit for one evaluation.
 const COST_MAX: u64 = 1_000_000;
@@ -60,7 +60,7 @@ impl Cel {
     }
 
     /// The rules of a list that have an expression.
-    fn rules(entry: &Value, list: &str, variable: fn() -> Variable) -> Result<Vec<(Self, String)>, String> {
+    fn compile_rules(entry: &Value, list: &str, variable: fn() -> Variable) -> Result<Vec<(Self, String)>, String> {
         let mut rules = Vec::new();
         for (index, rule) in items(entry, &[list]).iter().enumerate() {
             let (source, field) = (rule.str_at(&["expression"]), format!("{list}[{index}].expression"));
@@ -68,7 +68,7 @@ impl Cel {
                 continue;
             }
             let cel = Self::compile(source, variable(), &field)?;
-            if !matches!(cel.expression.result(), Type::Bool) {
+            if !matches!(cel.expression.result_type(), Type::Bool) {
                 return Err(format!("{field}: must evaluate to bool"));
             }
             rules.push((cel, rule.str_at(&["message"]).to_owned()));
@@ -79,28 +79,28 @@ impl Cel {
     /// Evaluates the expression. `convert` returns None for a result that is not of the `expected` type.
     fn evaluate<T>(&self, input: &Value, expected: &str, convert: impl Fn(&Val<'_>) -> Option<T>) -> Result<T, String> {
         let input = to_cel_input(input, self.source.contains("__"));
-        let outcome = self.expression.evaluate(vec![Val::dynamic(&input)], COST_MAX);
+        let outcome = self.expression.evaluate(vec![Val::from_untyped_json(&input)], COST_MAX);
         let result = outcome.value.map_err(|why| format!("expression '{}' resulted in error: {why}", self.source))?;
         convert(&result).ok_or_else(|| format!("expression '{}' must return {expected}", self.source))
     }
 
-    fn string(&self, input: &Value) -> Result<String, String> {
-        self.evaluate(input, "a string", text)
+    fn evaluate_string(&self, input: &Value) -> Result<String, String> {
+        self.evaluate(input, "a string", as_string)
     }
 
     /// Evaluates to a list of strings, and drops the empty ones.
-    fn strings(&self, input: &Value) -> Result<Vec<String>, String> {
+    fn evaluate_strings(&self, input: &Value) -> Result<Vec<String>, String> {
         let mut found = self.evaluate(input, "a string or a list of strings", |result| match result {
             Val::Null => Some(Vec::new()),
-            Val::List(list) => list.iter().map(|item| text(&item.ok()?)).collect(),
-            other => Some(vec![text(other)?]),
+            Val::List(list) => list.iter().map(|item| as_string(&item.ok()?)).collect(),
+            other => Some(vec![as_string(other)?]),
         })?;
         found.retain(|one| !one.is_empty());
         Ok(found)
     }
 }
 
-fn text(value: &Val<'_>) -> Option<String> {
+fn as_string(value: &Val<'_>) -> Option<String> {
     if let Val::Str(text) = value { Some((**text).to_owned()) } else { None }
 }
 
@@ -122,7 +122,7 @@ fn to_cel_input(value: &Value, escaped: bool) -> Value {
     }
 }
 
-fn require(rules: &[(Cel, String)], input: &Value) -> Result<(), String> {
+fn check_rules(rules: &[(Cel, String)], input: &Value) -> Result<(), String> {
     for (rule, message) in rules {
         if !rule.evaluate(input, "a boolean", |result| Some(matches!(result, Val::Bool(true))))? {
             return Err(format!("validation expression '{}' failed: {message}", rule.source));
@@ -148,20 +148,21 @@ impl AttributeSource {
         })
     }
 
-    fn string(&self, claims: &Value) -> Result<String, String> {
+    fn resolve_string(&self, claims: &Value) -> Result<String, String> {
         match self {
             Self::Nothing => Ok(String::new()),
             Self::Claim { name, prefix } => Ok(format!("{prefix}{}", string_claim(claims, name)?)),
-            Self::Computed(cel) => cel.string(claims),
+            Self::Computed(cel) => cel.evaluate_string(claims),
         }
     }
 
-    fn strings(&self, claims: &Value) -> Result<Vec<String>, String> {
+    fn resolve_strings(&self, claims: &Value) -> Result<Vec<String>, String> {
         match self {
             Self::Nothing => Ok(Vec::new()),
             Self::Claim { name, prefix } => match claims.get(name) {
                 Some(claim) => {
-                    let found = strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
+                    let found =
+                        claim_strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
                     Ok(found.iter().map(|one| format!("{prefix}{one}")).collect())
                 }
                 // Reject distributed claims: without its groups, a user might pass a rule that denies a group.
@@ -170,7 +171,7 @@ impl AttributeSource {
                 }
                 None => Ok(Vec::new()),
             },
-            Self::Computed(cel) => cel.strings(claims),
+            Self::Computed(cel) => cel.evaluate_strings(claims),
         }
     }
 }
@@ -194,20 +195,20 @@ impl Mapping {
             uid: AttributeSource::compile(entry, "uid")?,
             extra,
             required: required.collect(),
-            claim_rules: Cel::rules(entry, "claimValidationRules", claims_variable)?,
-            user_rules: Cel::rules(entry, "userValidationRules", user_variable)?,
+            claim_rules: Cel::compile_rules(entry, "claimValidationRules", claims_variable)?,
+            user_rules: Cel::compile_rules(entry, "userValidationRules", user_variable)?,
         })
     }
 
     /// Maps the claims to a user and applies the validation rules. Errors: why the token is rejected.
-    pub fn user(&self, claims: &Value) -> Result<User, String> {
+    pub fn map_user(&self, claims: &Value) -> Result<User, String> {
         let mut user = self.map_claims(claims)?;
         for (name, required) in &self.required {
             if string_claim(claims, name)? != required {
                 return Err(format!("required claim {name:?} does not have the value {required:?}"));
             }
         }
-        require(&self.claim_rules, claims)?;
+        check_rules(&self.claim_rules, claims)?;
         let list = |texts: &[String]| texts.iter().map(String::as_str).collect::<Value>();
         let extra = Value::Map(user.extra.iter().map(|(key, values)| (key.as_str(), list(values))).collect());
         let info = value!({
@@ -216,7 +217,7 @@ impl Mapping {
             "groups": (list(&user.groups)),
             "extra": (extra)
         });
-        require(&self.user_rules, &info)?;
+        check_rules(&self.user_rules, &info)?;
         let has_class = user.groups.iter().any(|group| group == AUTHENTICATED || group == "system:unauthenticated");
         if !has_class && user.name != "system:anonymous" {
             user.groups.push(AUTHENTICATED.to_owned());
@@ -225,7 +226,7 @@ impl Mapping {
     }
 
     fn map_claims(&self, claims: &Value) -> Result<User, String> {
-        let name = self.username.string(claims).map_err(|why| format!("username: {why}"))?;
+        let name = self.username.resolve_string(claims).map_err(|why| format!("username: {why}"))?;
         if name.is_empty() {
             return Err("the username is empty".to_owned());
         }
@@ -239,10 +240,10 @@ impl Mapping {
             extra.push((CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]));
         }
         for (key, cel) in &self.extra {
-            extra.push((key.clone(), cel.strings(claims).map_err(|why| format!("extra {key}: {why}"))?));
+            extra.push((key.clone(), cel.evaluate_strings(claims).map_err(|why| format!("extra {key}: {why}"))?));
         }
         extra.retain(|(_, values)| !values.is_empty());
-        let groups = self.groups.strings(claims).map_err(|why| format!("groups: {why}"))?;
-        Ok(User { name, uid: self.uid.string(claims).map_err(|why| format!("uid: {why}"))?, groups, extra })
+        let groups = self.groups.resolve_strings(claims).map_err(|why| format!("groups: {why}"))?;
+        Ok(User { name, uid: self.uid.resolve_string(claims).map_err(|why| format!("uid: {why}"))?, groups, extra })
     }
 }

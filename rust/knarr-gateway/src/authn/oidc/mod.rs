@@ -34,11 +34,11 @@ const CACHE_MAX: usize = 4096;
 /// A compiled AuthenticationConfiguration. The caller validates everything that needs no CEL compiler.
 pub struct Configuration {
     issuers: Vec<(Source, Vec<String>, Mapping)>,
-    anonymous: Option<Anonymous>,
+    anonymous: Option<AnonymousAccess>,
 }
 
 /// The paths on which anonymous requests are allowed.
-enum Anonymous {
+enum AnonymousAccess {
     Everywhere,
     Paths(Vec<String>),
 }
@@ -62,9 +62,11 @@ impl Configuration {
         }
         let anonymous = file.get("anonymous").map(|given| {
             match (given.get("enabled").and_then(Value::as_bool), items(given, &["conditions"])) {
-                (Some(true), []) => Anonymous::Everywhere,
-                (Some(true), all) => Anonymous::Paths(all.iter().map(|one| one.str_at(&["path"]).to_owned()).collect()),
-                _ => Anonymous::Paths(Vec::new()),
+                (Some(true), []) => AnonymousAccess::Everywhere,
+                (Some(true), all) => {
+                    AnonymousAccess::Paths(all.iter().map(|one| one.str_at(&["path"]).to_owned()).collect())
+                }
+                _ => AnonymousAccess::Paths(Vec::new()),
             }
         });
         Ok(Self { issuers, anonymous })
@@ -86,7 +88,7 @@ type Cache = HashMap<[u8; 32], (Arc<User>, i64)>;
 struct Settings {
     providers: Vec<Provider>,
     algorithms: Vec<String>,
-    anonymous: Option<Anonymous>,
+    anonymous: Option<AnonymousAccess>,
     cache: RwLock<Cache>,
 }
 
@@ -123,8 +125,8 @@ impl Login {
     /// Whether anonymous requests may use this path. None if the configuration has no `anonymous` section.
     pub(crate) fn allows_anonymous(&self, path: &str) -> Option<bool> {
         self.settings.load().anonymous.as_ref().map(|anonymous| match anonymous {
-            Anonymous::Everywhere => true,
-            Anonymous::Paths(paths) => paths.iter().any(|listed| listed == path),
+            AnonymousAccess::Everywhere => true,
+            AnonymousAccess::Paths(paths) => paths.iter().any(|listed| listed == path),
         })
     }
 
@@ -142,7 +144,7 @@ impl Login {
         }
         let jwt = Jwt::parse(token)?;
         let provider = settings.providers.iter().find(|provider| provider.keys.issuer() == jwt.issuer())?;
-        match provider.user(&jwt, &settings.algorithms, now).await {
+        match provider.verify_token(&jwt, &settings.algorithms, now).await {
             Ok((user, expires)) => {
                 let mut cache = settings.cache.write();
                 if cache.len() >= CACHE_MAX {
@@ -178,10 +180,10 @@ impl Login {
 
 impl Provider {
     /// The user, and when the token expires.
-    async fn user(&self, jwt: &Jwt<'_>, algorithms: &[String], now: i64) -> Result<(Arc<User>, i64), String> {
+    async fn verify_token(&self, jwt: &Jwt<'_>, algorithms: &[String], now: i64) -> Result<(Arc<User>, i64), String> {
         let unverified = |why| format!("verify token: {why}");
         let expires = jwt.check(&self.audiences, algorithms, now).map_err(unverified)?;
         self.keys.verify(jwt).await.map_err(unverified)?;
-        Ok((Arc::new(self.mapping.user(&jwt.claims)?), expires))
+        Ok((Arc::new(self.mapping.map_user(&jwt.claims)?), expires))
     }
 }

@@ -8,17 +8,17 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.secret import create_secret
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, name_of
+from knarr.kubectl.generators.objects import CREATE, name_argument
 from knarr.kubectl.generators.sources import HASH
 from knarr.kubectl.session import Session
 
 
-def _tls(session: Session, line: Line) -> None:
-    name, flags = name_of(line), line.flags
+def _create_tls_secret(session: Session, line: Line) -> None:
+    name, flags = name_argument(line), line.flags
     if not flags.key or not flags.cert:
         raise CommandError("key and cert must be specified")
     certificate, key = _read(flags.cert), _read(flags.key)
-    _check_pair(certificate, key, flags.cert, flags.key)
+    _check_key_pair(certificate, key, flags.cert, flags.key)
     create_secret(session, name, "kubernetes.io/tls", [("tls.crt", certificate), ("tls.key", key)])
 
 
@@ -29,7 +29,7 @@ def _read(name: str) -> bytes:
         raise CommandError(f"Cannot read file {name}, open {name}: {(error.strerror or '').lower()}") from None
 
 
-def _check_pair(certificate: bytes, key: bytes, certificate_file: str, key_file: str) -> None:
+def _check_key_pair(certificate: bytes, key: bytes, certificate_file: str, key_file: str) -> None:
     """Check that the key matches the certificate, or a server could not start with them. Raises CommandError."""
     import ssl
 
@@ -47,7 +47,7 @@ def _check_pair(certificate: bytes, key: bytes, certificate_file: str, key_file:
 COMMAND = Command(
     usage="NAME --cert=FILE --key=FILE [flags]",
     help="Create a secret with a certificate and its key.",
-    run=_tls,
+    run=_create_tls_secret,
     flags=(
         *CREATE,
         HASH,

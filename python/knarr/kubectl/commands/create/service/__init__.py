@@ -9,7 +9,7 @@ from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import create, metadata, name_argument, new_object
 from knarr.kubectl.session import Object, Session
 from knarr.values import port_name
 
@@ -20,11 +20,11 @@ def create_service(
     session: Session, line: Line, type_: str, *, cluster_ip: str = "", node_port: int = 0, external_name: str = ""
 ) -> None:
     """Create a Service that selects the pods labelled `app=NAME`. Raises CommandError."""
-    name = name_of(line)
+    name = name_argument(line)
     if not line.flags.tcp and cluster_ip != "None" and type_ != "ExternalName":
         raise CommandError("at least one tcp port specifier must be provided")
     spec: Object = {}
-    if ports := [_port(text, node_port) for text in line.flags.tcp]:
+    if ports := [_parse_service_port(text, node_port) for text in line.flags.tcp]:
         spec["ports"] = ports
     spec["selector"] = {"app": name}
     if cluster_ip:
@@ -33,13 +33,13 @@ def create_service(
     if external_name:
         spec["externalName"] = external_name
     meta = metadata(name, labels={"app": name})
-    item = draft(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
+    item = new_object(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
     create(session, SERVICES, item, f"failed to create {type_} service: ")
 
 
-def _port(text: str, node_port: int) -> Object:
+def _parse_service_port(text: str, node_port: int) -> Object:
     port, colon, target = text.partition(":")
-    number = _number(port)
+    number = _parse_port_number(port)
     aim: int | str = number
     if colon:
         aim = int(target) if re.fullmatch(r"[+-]?\d+", target) else target
@@ -50,7 +50,7 @@ def _port(text: str, node_port: int) -> Object:
     return made | ({"nodePort": node_port} if node_port else {})
 
 
-def _number(text: str) -> int:
+def _parse_port_number(text: str) -> int:
     if not text.isdecimal():
         raise CommandError(f'strconv.ParseUint: parsing "{text}": invalid syntax')
     if int(text) > 65535:

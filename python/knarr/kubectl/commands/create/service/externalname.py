@@ -11,7 +11,7 @@ from knarr.kubectl.session import Session
 from knarr.values import subdomain
 
 
-def _external_name(session: Session, line: Line) -> None:
+def _create_external_name(session: Session, line: Line) -> None:
     name = line.flags.external_name
     if subdomain(name):
         raise CommandError(f"invalid service external name {name}")
@@ -21,6 +21,6 @@ def _external_name(session: Session, line: Line) -> None:
 COMMAND = Command(
     usage="NAME --external-name=HOST [flags]",
     help="Create a service that is another name for a host.",
-    run=_external_name,
+    run=_create_external_name,
     flags=(*CREATE, TCP, Flag("external-name", "The host.", required=True)),
 )

@@ -9,13 +9,13 @@ from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.session import Session
 
 
-def _load_balancer(session: Session, line: Line) -> None:
+def _create_load_balancer(session: Session, line: Line) -> None:
     create_service(session, line, "LoadBalancer")
 
 
 COMMAND = Command(
     usage="NAME --tcp=PORT[:TARGET] [flags]",
     help="Create a service behind a load balancer.",
-    run=_load_balancer,
+    run=_create_load_balancer,
     flags=(*CREATE, TCP),
 )

@@ -9,13 +9,13 @@ from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.session import Session
 
 
-def _node_port(session: Session, line: Line) -> None:
+def _create_node_port(session: Session, line: Line) -> None:
     create_service(session, line, "NodePort", node_port=line.flags.node_port)
 
 
 COMMAND = Command(
     usage="NAME --tcp=PORT[:TARGET] [flags]",
     help="Create a service with a port on each node.",
-    run=_node_port,
+    run=_create_node_port,
     flags=(*CREATE, TCP, Flag("node-port", "The port on the nodes. 0: the cluster chooses one.", default=0)),
 )
