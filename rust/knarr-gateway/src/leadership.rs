@@ -6,7 +6,7 @@
 //!   ?known=7  ->  {"term":0,"revision":0}        as soon as its term is over; {"term":9,...} if it already leads again
 //! ```
 //!
-//! The client sends the term that it knows, and gets a response when that has changed. After [`WAIT`] it gets a
+//! The client sends the term that it knows, and gets a response when that has changed. After [`POLL_TIMEOUT`] it gets a
 //! response in any case. The client sends the term with its writes, in the header `Knarr-Term`. They are refused once
 //! another master leads.
 

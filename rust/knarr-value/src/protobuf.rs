@@ -11,7 +11,7 @@
 //! - Embedded structs are messages.
 //!
 //! An object is sent in an envelope, `k8s\0` + runtime.Unknown, see [`wrap`] and [`unwrap`]. The frames of a watch
-//! stream contain a bare WatchEvent, whose object is in an envelope, see [`watch_event`].
+//! stream contain a bare WatchEvent, whose object is in an envelope, see [`encode_watch_event`].
 
 mod read;
 mod wire;
