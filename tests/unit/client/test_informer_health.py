@@ -15,7 +15,7 @@ from tests.support.polling import until
 
 
 async def test_refused_watches_are_reported_until_the_last_works_or_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("_FAILING", "_RECOVERED", "_BACKOFF_FIRST", "_BACKOFF_MAX"):
+    for name in ("_REPORT_FAILURE_SECONDS", "_RECOVERY_SECONDS", "_BACKOFF_FIRST", "_BACKOFF_MAX"):
         monkeypatch.setattr(f"knarr.client.informer.{name}", 0.02)
     refused, done = {"a", "b"}, asyncio.Event()
 
