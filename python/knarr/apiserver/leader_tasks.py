@@ -44,9 +44,8 @@ class LeaderTasks:
         self._term = 0
         self._published: list[str] = []
         self._published_at = 0.0
-        self._pending: dict[
-            Callable[[Local, Options], None], str
-        ] = {}  # the writes of this term, each with its last error
+        # the writes of this term, each with its last error
+        self._pending: dict[Callable[[Local, Options], None], str] = {}
         self._types = TypeChecker(registry)
         self._ended = threading.Event()
         self._thread: threading.Thread | None = None

@@ -37,16 +37,14 @@ _log = logging.getLogger(__name__)
 
 _PAGE: Final = 500  # objects per list request
 _BACKOFF_FIRST: Final = 0.8  # seconds
-_BACKOFF_RECONNECT: Final = (
-    0.2  # seconds before reconnecting after a working watch broke: another server probably waits at the same address
-)
+# seconds before reconnecting after a working watch broke: another server probably waits at the same address
+_BACKOFF_RECONNECT: Final = 0.2
 _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
 _SHORT_WATCHES_MAX: Final = 100  # After this many short watches in a row, the informer backs off.
 _WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
-_REPORT_FAILURE_SECONDS: Final = (
-    20.0  # seconds of failures before they are reported; a restart of the server takes less
-)
+# seconds of failures before they are reported; a restart of the server takes less
+_REPORT_FAILURE_SECONDS: Final = 20.0
 _RECOVERY_SECONDS: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
 _ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
 

@@ -94,9 +94,8 @@ def join(server: RouteContext, request: Request) -> Response:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
     response["keys"] = admit_master(server, name, body)
     response["raftCARequired"] = requires_raft_ca(server)
-    return answer(
-        request, response | keys_for_new_master(server)
-    )  # Last, because a rotation now waits for this master.
+    # Last, because a rotation now waits for this master.
+    return answer(request, response | keys_for_new_master(server))
 
 
 def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str]:

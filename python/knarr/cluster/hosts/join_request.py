@@ -142,9 +142,8 @@ def join_as_master(
     contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
     settings, group = inherit_settings(SHARED_DEFAULTS | answer["settings"], given), parse_group(answer.get("group"))
     if "store" not in answer:
-        settings |= (
-            {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
-        )  # The cluster may have moved away from etcd.
+        # The cluster may have moved away from etcd.
+        settings |= {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
         contents["invitation"] = base64.b64decode(answer["invitation"])
         if answer.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""

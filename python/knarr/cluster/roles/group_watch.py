@@ -118,9 +118,8 @@ class GroupWatch:
             self._update_record(removed=True)
             self._stop_serving(store_guard.removed_error())
         elif lost := standing.get("lostEntry"):
-            self._update_record(
-                applied=lost
-            )  # The next start then fails too, even if the other masters have forgotten.
+            # The next start then fails too, even if the other masters have forgotten.
+            self._update_record(applied=lost)
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
             self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
         else:

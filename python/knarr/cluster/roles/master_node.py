@@ -16,9 +16,8 @@ if TYPE_CHECKING:
     from knarr.apiserver.local import Local
 
 TAINT = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
-TAINT_ANNOTATION = (
-    "knarr.dev/control-plane-only"  # annotation: the taint comes from the setting, not from an administrator
-)
+# annotation: the taint comes from the setting, not from an administrator
+TAINT_ANNOTATION = "knarr.dev/control-plane-only"
 log = logging.getLogger(__name__)
 
 

@@ -14,9 +14,8 @@ from knarr.cluster.pki.prepare import forget_previous_address, lock_directory
 from knarr.cluster.settings.validation import validate
 
 POLL_SECONDS = 2.0
-ADDRESS_STABLE_SECONDS = (
-    10.0  # how long a new address must last; a link that comes back with its old one changes nothing
-)
+# how long a new address must last; a link that comes back with its old one changes nothing
+ADDRESS_STABLE_SECONDS = 10.0
 JUMP_SECONDS_MIN = 60.0  # Tokens and certificates tolerate smaller jumps.
 
 

@@ -22,9 +22,8 @@ from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds
 
-_CPU_INITIALIZATION: Final = timedelta(
-    minutes=5
-)  # during this time after its start, a pod's CPU counts only while it is ready
+# during this time after its start, a pod's CPU counts only while it is ready
+_CPU_INITIALIZATION: Final = timedelta(minutes=5)
 _READINESS_DELAY: Final = timedelta(seconds=30)  # a pod unready since this soon after its start was never ready
 
 

@@ -23,9 +23,8 @@ _log = logging.getLogger(__name__)
 HEADER: Final = "Knarr-Term"
 _PATH: Final = "/knarr/v1/leadership"
 _RETRY: Final = 0.2  # seconds; the server is on this machine
-_CATCH_UP: Final = (
-    1.0  # seconds until the server is asked again, because a watch may have started after it sent the revision
-)
+# seconds until the server is asked again, because a watch may have started after it sent the revision
+_CATCH_UP: Final = 1.0
 
 
 class Leadership:
