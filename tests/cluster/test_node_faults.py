@@ -37,7 +37,8 @@ def test_what_is_stuck_is_freed_and_nothing_else() -> None:
     done = on_a_machine("""
         pod cni-1; pod cni-2; ip netns add later
         ! remove cni-1
-        agent 'netns.free(netns.stuck(sys.argv[1]))' 'unlinkat /run/netns/cni-1: device or resource busy'
+        agent 'netns.remove_hidden(netns.hidden_file_in(sys.argv[1]))' \
+            'unlinkat /run/netns/cni-1: device or resource busy'
         ls /run/netns; ip netns exec later true; ip netns exec cni-2 true
         """)
     assert (done.returncode, done.stdout) == (0, "cni-2\nlater\n"), done.stderr

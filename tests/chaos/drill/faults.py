@@ -22,10 +22,13 @@ FAULTS = {
         "unmount-volumes", {}, ("agent/local_volumes.py", "path is None and (is_recorded or was_created)", "False")
     ),
     "no-majority-check": Fault("remove-wrong-master", {"apiserver/membership.py": ("require_majority_without",)}),
-    "no-record": Fault("delete", {"cluster/store_guard.py": ("local_problem", "checkpoint")}),
+    "no-record": Fault("delete", {"cluster/store_guard.py": ("local_problem", "required_checkpoint")}),
     "old-masters-serve": Fault(
         "lose-two-masters",
-        {"cluster/api/peers.py": ("latest_after",), "cluster/roles/group_watch.py": ("GroupWatch._observe_group",)},
+        {
+            "cluster/api/peers.py": ("find_successor_peer",),
+            "cluster/roles/group_watch.py": ("GroupWatch._observe_group",),
+        },
     ),
 }
 

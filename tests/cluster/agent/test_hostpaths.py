@@ -52,7 +52,7 @@ Path("/var/log/pods").rmdir()
 Path("/var/lib/kubelet").mkdir()
 Path("/var/lib/kubelet/config.yaml").touch()
 hostpaths.make(config)
-assert not Path("/var/log/pods").exists() and not hostpaths.owned(config)
+assert not Path("/var/log/pods").exists() and not hostpaths.is_owner(config)
 """
 
 
