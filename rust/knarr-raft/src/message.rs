@@ -363,8 +363,18 @@ mod tests {
             text[from..from + text[from..].find(end).unwrap()].to_owned().lines().map(str::to_owned).collect()
         };
         let (proto, rust) = (include_str!("../../../proto/members.proto"), include_str!("message.rs"));
-        let names =
-            ["Hello", "Refusal", "Message", "Entry", "Piece", "Change", "Member", "Membership", "Snapshot", "Identity"];
+        let names = [
+            "Hello",
+            "Refusal",
+            "Message",
+            "Entry",
+            "SnapshotPiece",
+            "Change",
+            "Member",
+            "Membership",
+            "Snapshot",
+            "Identity",
+        ];
         for name in names {
             let in_proto: Vec<String> = fields(proto, &format!("\nmessage {name} {{"), "\n}")
                 .iter()
