@@ -22,7 +22,7 @@ from knarr.client.resources import (
     SERVICES,
     STORAGE_CLASSES,
 )
-from knarr.controllers import endpointslice
+from knarr.controllers.services import endpointslice
 from knarr.errors import Conflict, Invalid
 from knarr.network.services import parse_service
 

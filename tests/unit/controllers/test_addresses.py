@@ -7,7 +7,7 @@ from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS, SERVICES
-from knarr.controllers import ip_addresses, service_cidrs
+from knarr.controllers.services import ip_addresses, service_cidrs
 
 from tests.unit.controllers.support import World
 

@@ -16,7 +16,7 @@ from knarr.client.resources import (
     STORAGE_CLASSES,
     VOLUME_ATTACHMENTS,
 )
-from knarr.controllers import attach_detach, persistentvolume_binder
+from knarr.controllers.storage import attach_detach, persistentvolume_binder
 
 from tests.unit.controllers.support import World
 

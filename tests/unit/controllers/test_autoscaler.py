@@ -11,10 +11,10 @@ import pytest
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS
-from knarr.controllers import horizontal_pod_autoscaler
-from knarr.controllers._autoscaler.replicas import _parse_duration
 from knarr.controllers.runtime.declare import Unanswered
 from knarr.controllers.runtime.plan import Plan
+from knarr.controllers.workloads import horizontal_pod_autoscaler
+from knarr.controllers.workloads._autoscaler.replicas import _parse_duration
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import START, World

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
-from knarr.controllers import certificate_signing
+from knarr.controllers.access import certificate_signing
 from knarr.kits.crypto.certificates import general_names, make_key, pem_of_key
 
 from tests.unit.controllers.support import World

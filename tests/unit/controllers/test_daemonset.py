@@ -16,9 +16,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
-from knarr.controllers import daemonset
-from knarr.controllers._daemonset.nodes import GENERATION, REVISION, DaemonSet, Node, NodeFilter
 from knarr.controllers.runtime.plan import Write
+from knarr.controllers.workloads import daemonset
+from knarr.controllers.workloads._daemonset.nodes import GENERATION, REVISION, DaemonSet, Node, NodeFilter
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import Refused, World, make_ready, settle

@@ -14,10 +14,10 @@ from knarr.controllers.runtime.rbac import roles, rules, table
 from tests.unit.controllers.support import World
 
 
-def test_every_module_is_listed_and_every_name_is_a_module() -> None:
+def test_every_controller_is_found_under_its_own_name() -> None:
     folder = Path(knarr.controllers.__file__).parent
-    modules = {file.stem for file in folder.glob("*.py") if not file.stem.startswith("_")}
-    assert modules == set(NAMES)
+    modules = [file.stem for file in folder.rglob("*.py") if "\nCONTROLLER = " in file.read_text()]
+    assert tuple(sorted(modules)) == NAMES
     with pytest.raises(ValueError, match="no such controller: nothing"):
         load(["nothing"])
 

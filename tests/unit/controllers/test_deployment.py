@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers import deployment, replicaset
+from knarr.controllers.workloads import deployment, replicaset
 
 from tests.unit.controllers.support import World, make_ready, settle
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers import deployment
-from knarr.controllers._deployment.rollout import DESIRED, HISTORY, MAXIMUM, REVISION
 from knarr.controllers.runtime.objects import condition, controller_reference
+from knarr.controllers.workloads import deployment
+from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, MAXIMUM, REVISION
 
 from tests.unit.controllers.support import World
 

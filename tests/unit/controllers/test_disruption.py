@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DEPLOYMENTS, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, STATEFUL_SETS
-from knarr.controllers import disruption
+from knarr.controllers.nodes import disruption
 from knarr.controllers.runtime.declare import Question
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.kits.text.timestamps import format_time

@@ -15,7 +15,7 @@ from datetime import datetime
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS, STATEFUL_SETS
-from knarr.controllers import disruption
+from knarr.controllers.nodes import disruption
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Plan
 from knarr.kits.text.timestamps import format_time

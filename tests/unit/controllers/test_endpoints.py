@@ -13,11 +13,7 @@ from knarr.client.resources import (
     PODS,
     SERVICES,
 )
-from knarr.controllers import (
-    endpoints,
-    endpointslice,
-    endpointslice_mirroring,
-)
+from knarr.controllers.services import endpoints, endpointslice, endpointslice_mirroring
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.views import meta, pod

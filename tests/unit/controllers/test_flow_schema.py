@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
-from knarr.controllers import flow_schema
+from knarr.controllers.access import flow_schema
 
 from tests.unit.controllers.support import World
 

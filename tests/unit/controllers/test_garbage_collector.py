@@ -10,9 +10,7 @@ from knarr._core import Ownership, View
 from knarr.client.resources import (
     REPLICA_SETS,
 )
-from knarr.controllers import (
-    garbage_collector,
-)
+from knarr.controllers.deletion import garbage_collector
 from knarr.controllers.runtime.declare import META_PATHS, Views
 from knarr.controllers.runtime.plan import Plan
 

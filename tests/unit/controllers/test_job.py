@@ -14,9 +14,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers import job, job_orphans, ttl_after_finished
-from knarr.controllers._job import indexes
-from knarr.controllers._job.pods import FAILURES, INDEX, TRACKING
+from knarr.controllers.workloads import job, job_orphans, ttl_after_finished
+from knarr.controllers.workloads._job import indexes
+from knarr.controllers.workloads._job.pods import FAILURES, INDEX, TRACKING
 
 from tests.unit.controllers.support import World
 

@@ -11,9 +11,9 @@ import pytest
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers._job.pods import FAILURES, IGNORED, INDEX, TRACKING
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Write
+from knarr.controllers.workloads._job.pods import FAILURES, IGNORED, INDEX, TRACKING
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import START, Refused, World

@@ -7,9 +7,9 @@ from dataclasses import replace
 from datetime import datetime
 
 from knarr.client.resources import PODS, REPLICA_SETS
-from knarr.controllers import _replicas, replicaset
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.workloads import _replicas, replicaset
 
 from tests.unit.controllers.lagging import Lagging, Written
 

@@ -25,20 +25,16 @@ from knarr.client.resources import (
     SECRETS,
     STATEFUL_SETS,
 )
-from knarr.controllers import (
-    _pods,
-    _revisions,
-    garbage_collector,
-    horizontal_pod_autoscaler,
-    load,
-    serviceaccount_token,
-)
-from knarr.controllers._cronjob.schedule import Schedule, latest_due_run
-from knarr.controllers._deployment import rollout
+from knarr.controllers import _pods, load
 from knarr.controllers._discovery import find_resource
-from knarr.controllers._statefulset.claims import TEMPLATES_MAX
+from knarr.controllers.access import serviceaccount_token
+from knarr.controllers.deletion import garbage_collector
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Unanswered, Views
 from knarr.controllers.runtime.objects import condition, controller_reference
+from knarr.controllers.workloads import _revisions, horizontal_pod_autoscaler
+from knarr.controllers.workloads._cronjob.schedule import Schedule, latest_due_run
+from knarr.controllers.workloads._deployment import rollout
+from knarr.controllers.workloads._statefulset.claims import TEMPLATES_MAX
 
 from tests.unit.controllers.support import START, World
 

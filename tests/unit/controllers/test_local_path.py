@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
-from knarr.controllers import local_path, pv_protection
-from knarr.controllers._storage.rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
+from knarr.controllers.storage import local_path, pv_protection
+from knarr.controllers.storage._rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_storage import CHOSEN, change, claim, state, volume, world

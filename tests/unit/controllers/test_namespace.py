@@ -13,11 +13,8 @@ from knarr.client.resources import (
     NAMESPACES,
     SERVICE_ACCOUNTS,
 )
-from knarr.controllers import (
-    namespace,
-    root_ca,
-    serviceaccount,
-)
+from knarr.controllers.access import root_ca, serviceaccount
+from knarr.controllers.deletion import namespace
 from knarr.controllers.runtime.declare import Catalog
 
 from tests.unit.controllers.support import World

@@ -9,9 +9,7 @@ from knarr.client.resources import (
     LEASES,
     NODES,
 )
-from knarr.controllers import (
-    node_lifecycle,
-)
+from knarr.controllers.nodes import node_lifecycle
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.views import meta

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 from knarr.client.resources import LEASES, NODES, PODS
-from knarr.controllers import node_lifecycle, pod_garbage_collector, taint_eviction
-from knarr.controllers._node.zones import Rates, Zones
+from knarr.controllers.nodes import node_lifecycle, pod_garbage_collector, taint_eviction
+from knarr.controllers.nodes._zones import Rates, Zones
 from knarr.controllers.runtime.objects import condition
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time

@@ -9,9 +9,7 @@ from knarr.client.resources import (
     NODES,
     PODS,
 )
-from knarr.controllers import (
-    pod_garbage_collector,
-)
+from knarr.controllers.nodes import pod_garbage_collector
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.views import meta, pod

@@ -18,9 +18,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS, REPLICA_SETS, REPLICATION_CONTROLLERS
-from knarr.controllers import _replicas, replicaset, replicationcontroller
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.plan import slow_start
+from knarr.controllers.workloads import _replicas, replicaset, replicationcontroller
 
 from tests.unit.controllers.support import START, World, make_ready, settle
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 from knarr.client.resources import (
     CLUSTER_ROLES,
 )
-from knarr.controllers import (
-    clusterrole_aggregation,
-)
+from knarr.controllers.access import clusterrole_aggregation
 
 from tests.unit.controllers.support import World
 

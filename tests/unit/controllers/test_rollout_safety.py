@@ -16,7 +16,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers import deployment, replicaset
+from knarr.controllers.workloads import deployment, replicaset
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.lagging import Lagging, Written

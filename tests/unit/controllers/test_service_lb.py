@@ -7,7 +7,7 @@ from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
-from knarr.controllers.service_lb import CONTROLLER
+from knarr.controllers.services.service_lb import CONTROLLER
 
 from tests.unit.controllers.support import World
 

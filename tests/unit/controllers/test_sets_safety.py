@@ -21,11 +21,11 @@ from knarr.client.resources import (
     PODS,
     STATEFUL_SETS,
 )
-from knarr.controllers import daemonset, statefulset
-from knarr.controllers._daemonset import rollout
-from knarr.controllers._statefulset import claims
 from knarr.controllers.runtime.declare import Controller, Views
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.workloads import daemonset, statefulset
+from knarr.controllers.workloads._daemonset import rollout
+from knarr.controllers.workloads._statefulset import claims
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers import test_daemonset, test_statefulset

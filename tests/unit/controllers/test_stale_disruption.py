@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
-from knarr.controllers import stale_disruption
+from knarr.controllers.nodes import stale_disruption
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import START, World

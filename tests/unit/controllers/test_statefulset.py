@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
-from knarr.controllers import _revisions, statefulset
+from knarr.controllers.workloads import _revisions, statefulset
 
 from tests.unit.controllers.support import World, make_ready, settle
 

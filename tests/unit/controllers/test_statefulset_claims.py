@@ -8,8 +8,8 @@ from datetime import timedelta
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
-from knarr.controllers import statefulset
 from knarr.controllers.runtime.plan import Write
+from knarr.controllers.workloads import statefulset
 
 from tests.unit.controllers.support import Refused, World, settle
 from tests.unit.controllers.test_statefulset import CLAIM, body, change, kept, names, pod, world

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from knarr.client.resources import CONFIG_MAPS, ENDPOINT_SLICES, NODES, SECRETS, SERVICES
 from knarr.codec import yaml_load_all
-from knarr.controllers import bootstrap_signer, dns_endpoints
+from knarr.controllers.access import bootstrap_signer
+from knarr.controllers.services import dns_endpoints
 
 from tests.unit.controllers.support import World
 

@@ -17,7 +17,9 @@ from knarr.client.resources import (
     STORAGE_CLASSES,
     VOLUME_ATTRIBUTES_CLASSES,
 )
-from knarr.controllers import (
+from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.runtime.plan import Write
+from knarr.controllers.storage import (
     ephemeral_volume,
     local_path,
     persistentvolume_binder,
@@ -25,8 +27,6 @@ from knarr.controllers import (
     pvc_protection,
     vac_protection,
 )
-from knarr.controllers.runtime.objects import controller_reference
-from knarr.controllers.runtime.plan import Write
 
 from tests.unit.controllers.support import World
 

@@ -14,10 +14,10 @@ from datetime import datetime
 import pytest
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
-from knarr.controllers import local_path, persistentvolume_binder, pv_protection, pvc_protection
-from knarr.controllers._storage.rows import BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE
 from knarr.controllers.runtime.declare import Controller, Views
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.storage import local_path, persistentvolume_binder, pv_protection, pvc_protection
+from knarr.controllers.storage._rows import BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE
 
 from tests.unit.controllers.lagging import Lagging, Written
 

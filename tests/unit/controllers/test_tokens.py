@@ -9,7 +9,7 @@ from typing import Any
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
-from knarr.controllers import serviceaccount_token
+from knarr.controllers.access import serviceaccount_token
 from knarr.controllers.runtime.declare import Unanswered
 
 from tests.unit.controllers.support import World

@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
-from knarr.controllers import endpointslice
-from knarr.controllers._topology import NoHints, assign_zone_hints
+from knarr.controllers.services import endpointslice
+from knarr.controllers.services._topology import NoHints, assign_zone_hints
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_endpoints import pod, service

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
-from knarr.controllers._storage.rows import (
+from knarr.controllers.storage._rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
     PROVISIONED_BY,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from knarr.controllers._node.zones import Rates, Zones
+from knarr.controllers.nodes._zones import Rates, Zones
 
 
 @pytest.mark.parametrize(("nodes", "seconds"), [(3, 1), (2000, 1), (10_000, 5)])

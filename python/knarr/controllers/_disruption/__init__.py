@@ -1,1 +1,0 @@
-"""Parts of the controllers that deal with disruptions of pods."""

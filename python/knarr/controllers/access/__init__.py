@@ -1,0 +1,1 @@
+"""Controllers of API access: accounts, certificates, roles and flow control."""

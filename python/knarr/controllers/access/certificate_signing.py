@@ -1,0 +1,128 @@
+"""Signs approved CertificateSigningRequests with the cluster's CA, and deletes old ones.
+
+    kubernetes.io/kube-apiserver-client           client certificates for any user
+    kubernetes.io/kube-apiserver-client-kubelet   client certificates for nodes
+    kubernetes.io/kubelet-serving                 server certificates for nodes
+
+Requests for other signers are ignored. Only a kubelet's client certificate can be approved automatically
+(`_certificates/approval.py`); knarr's own nodes get theirs when they join. Without the setting `signing_key` nothing is
+signed. Source: kubernetes `pkg/controller/certificates/{signer,cleaner}`.
+"""
+
+from __future__ import annotations
+
+import base64
+from datetime import datetime, timedelta
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
+from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
+
+_SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
+_DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
+_PENDING_MAX: Final = timedelta(hours=24)
+_REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
+
+
+class Request(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    spec: Annotated[dict[str, Any], "spec"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
+    certificate: Annotated[str | None, "status.certificate"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `/name` of a CertificateSigningRequest."""
+    plan = Plan()
+    found = views[Request].get("", split(key)[1])
+    if found is None:
+        return plan
+    where = (CERTIFICATE_SIGNING_REQUESTS, "", found.name)
+    plan.requeue_after = left = _seconds_left(found, now)
+    if left is not None and left <= 0:
+        return Plan([Write("delete", *where, uid=found.uid, revision=found.revision, missing_ok=True)])
+    if found.spec["signerName"] == KUBELET_CLIENT and not found.conditions and not found.certificate:
+        from knarr.controllers.access._certificates import approval
+
+        plan.requeue_after = _REVIEW_SECONDS
+        if approved := approval.condition(views, found.spec):
+            decided = {"status": {"conditions": [approved | _condition_timestamps(now)]}}
+            plan.writes.append(Write("patch", *where, decided, "approval", uid=found.uid, revision=found.revision))
+    authority, signing_key = (views.settings.get(name) for name in ("root_ca", "signing_key"))
+    if authority and signing_key and _awaits_signature(found):
+        body = {"status": _sign(found, str(authority), str(signing_key), now)}
+        plan.writes.append(Write("patch", *where, body, "status", uid=found.uid, revision=found.revision))
+    return plan
+
+
+def _awaits_signature(found: Request) -> bool:
+    approved = (condition(found.conditions, "Approved") or {}).get("status") == "True"
+    closed = found.certificate or condition(found.conditions, "Denied") or condition(found.conditions, "Failed")
+    return approved and not closed and found.spec["signerName"] in _SIGNERS
+
+
+def _sign(found: Request, authority: str, signing_key: str, now: datetime) -> Object:
+    """The new status: a certificate, or the condition Failed."""
+    from knarr.controllers.access._certificates import signers
+
+    try:
+        return {"certificate": base64.b64encode(signers.issue(found.spec, authority, signing_key, now)).decode()}
+    except signers.Rejected as error:
+        failed = {"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": str(error)}
+        return {"conditions": [*(found.conditions or ()), failed | _condition_timestamps(now)]}
+
+
+def _condition_timestamps(now: datetime) -> Object:
+    return {"lastUpdateTime": format_time(now), "lastTransitionTime": format_time(now)}
+
+
+def _seconds_left(found: Request, now: datetime) -> float | None:
+    """Seconds until the request is deleted, or None if it is kept, for example while it waits for its signer."""
+    periods = [] if found.conditions else [(time_or_none(found.created), _PENDING_MAX)]
+    for each in found.conditions or ():
+        issued = found.certificate if each.get("type") == "Approved" else None
+        if issued or each.get("type") in ("Denied", "Failed"):
+            periods.append((time_or_none(each.get("lastUpdateTime")), _DECIDED_MAX))
+        if issued:
+            from knarr.controllers.access._certificates import signers
+
+            periods.append((signers.expiry(issued), timedelta()))
+    return min(((start - now + kept).total_seconds() for start, kept in periods if start is not None), default=None)
+
+
+CONTROLLER = Controller(
+    name="certificatesigningrequest-signing",
+    account="certificate-controller",
+    watches=(Watch(CERTIFICATE_SIGNING_REQUESTS, Request, (Itself(),)),),
+    writes=(
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("delete",)),
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("patch",), "status", ("status.certificate",)),
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("patch",), "approval"),
+    ),
+    reconcile=reconcile,
+    extra_rules=(
+        {
+            "apiGroups": ["certificates.k8s.io"],
+            "resources": ["signers"],
+            "resourceNames": list(_SIGNERS),
+            "verbs": ["sign"],
+        },
+        {
+            "apiGroups": ["certificates.k8s.io"],
+            "resources": ["signers"],
+            "resourceNames": [KUBELET_CLIENT],
+            "verbs": ["approve"],
+        },
+        {"apiGroups": ["authorization.k8s.io"], "resources": ["subjectaccessreviews"], "verbs": ["create"]},
+    ),
+)

@@ -1,0 +1,1 @@
+"""Controllers that monitor nodes, evict their pods, and limit evictions."""

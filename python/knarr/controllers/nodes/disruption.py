@@ -1,0 +1,265 @@
+"""PodDisruptionBudget: computes how many of its pods may be evicted now.
+
+    expected pods     what their controllers ask for in all (or how many there are, for a budget in whole pods)
+    desired healthy   minAvailable, or what maxUnavailable leaves of the expected ones
+    healthy           ready, not deleted, and not about to be evicted
+    allowed           healthy - desired healthy
+
+Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (the gateway's `eviction.rs`). A
+pod that still exists two minutes later counts again. Source: kubernetes `pkg/controller/disruption/disruption.go`.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS
+from knarr.controllers._pods import resolve_percentage
+from knarr.controllers.nodes import _scales
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import Itself, SelectedBy
+from knarr.kits.text.timestamps import format_time, time_or_none
+
+_ALLOWED: Final = "DisruptionAllowed"
+_DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
+_AMBIGUOUS_SECONDS = 10.0
+_RECHECK: Final = 15.0  # seconds until a scale is requested again, because no watch reports its changes
+
+
+class Budget(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    generation: Annotated[int | None, "metadata.generation"]
+    selector: Annotated[dict[str, Any] | None, "spec.selector"]
+    min_available: Annotated[int | str | None, "spec.minAvailable"]
+    max_unavailable: Annotated[int | str | None, "spec.maxUnavailable"]
+    status: Annotated[dict[str, Any] | None, "status"]
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    node: Annotated[str | None, "spec.nodeName"]  # not read, but a pod that gets a node has its budget counted again
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `namespace/name` of a PodDisruptionBudget."""
+    plan = Plan()
+    found = views[Budget].get(*split(key))
+    if found is None:
+        views.memory.pop(key, None)
+        return plan
+    pods = views[Pod].selected(found.selector, found.namespace)
+    before = found.status or {}
+    events: list[tuple[str, str, bool]] = []
+    try:
+        total, desired = _expected_pods(views, found, pods)
+    except _scales.UnknownScale as error:
+        plan.requeue_after = _RECHECK
+        # Allow no evictions while their effect is unknown.
+        events.append(
+            ("CalculateExpectedPodCountFailed", f"Failed to calculate the number of expected pods: {error}", True)
+        )
+        status: Object = {"disruptionsAllowed": 0}
+        verdict = ("False", "SyncFailed", str(error))
+        generation = int(before.get("observedGeneration") or 0)
+    else:
+        expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
+        granted = (before.get("disruptedPods") or {}) | _late_evictions(views.memory.get(key, {}), before, pods, now)
+        promised = _pending_evictions(plan, found, granted, pods, now)
+        _save_evictions(views, key, {name: time for name, time in granted.items() if name not in promised}, now)
+        healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
+        if not pods:
+            events.append(("NoPods", "No matching pods found", False))
+        if total.unmanaged:
+            events.append(("UnmanagedPods", _unmanaged_message(found), True))
+        allowed = max(0, healthy - desired) if expected > 0 else 0
+        generation = found.generation or 0
+        gone = {name: None for name in before.get("disruptedPods") or {} if name not in promised}
+        status = {
+            "currentHealthy": healthy,
+            "desiredHealthy": desired,
+            "expectedPods": expected,
+            "disruptionsAllowed": allowed,
+            "disruptedPods": promised | gone,
+            "observedGeneration": generation,
+        }
+        verdict = ("True", "SufficientPods", "") if allowed else ("False", "InsufficientPods", "")
+    conditions = _conditions(before.get("conditions") or [], verdict, generation, now)
+    same = all((before.get(field) or type(value)()) == value for field, value in status.items())
+    if same and conditions == before.get("conditions"):
+        return plan
+    regarding = reference(POD_DISRUPTION_BUDGETS, found.namespace, found.name, found.uid)
+    for reason, message, warning in events:
+        plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
+    if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
+        plan.events += _overlap_warnings(views, found, pods)
+    # Check the revision, so that an eviction that was allowed meanwhile is not forgotten.
+    plan.writes.append(
+        Write(
+            "patch",
+            POD_DISRUPTION_BUDGETS,
+            found.namespace,
+            found.name,
+            {"status": status | {"conditions": conditions}},
+            "status",
+            uid=found.uid,
+            revision=found.revision,
+            missing_ok=True,
+        )
+    )
+    return plan
+
+
+def _save_evictions(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
+    """Keep the evictions that leave `disruptedPods`. A view that lacks their pod may be behind, and may yet show it as
+    ready. A restart loses nothing, because new views begin with the current state."""
+    recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _is_recent(time, now)}
+    if recent:
+        views.memory[key] = recent
+
+
+def _late_evictions(dropped: dict[str, str], status: Object, pods: list[Pod], now: datetime) -> dict[str, str]:
+    """The remembered evictions whose pods have only now reached the view. A pod created in the same second as the
+    eviction is assumed to be the replacement."""
+    listed = status.get("disruptedPods") or {}
+    return {
+        pod.name: time
+        for pod in pods
+        if (time := dropped.get(pod.name))
+        and pod.name not in listed
+        and (pod.created or "") < time
+        and _is_recent(time, now)
+    }
+
+
+def _is_recent(time: str, now: datetime) -> bool:
+    since = time_or_none(time)
+    return since is not None and (now - since).total_seconds() < _DELETION_MAX
+
+
+def _pending_evictions(
+    plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod], now: datetime
+) -> dict[str, str]:
+    """Pods that may be evicted and are not deleted yet, with the time of the permission. Requeues for when one
+    expires."""
+    promised: dict[str, str] = {}
+    for pod in pods:
+        since, created = time_or_none(given.get(pod.name)), time_or_none(pod.created)
+        if since is None or pod.deleted is not None:
+            continue
+        if created is not None and created > since:
+            continue  # a StatefulSet's next pod of the same name
+        # Times have whole seconds, so this may be the evicted pod or, if it stays, its replacement.
+        ambiguous = created == since
+        left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_MAX) - (now - since).total_seconds()
+        if left < 0 and ambiguous:
+            continue
+        if left < 0:
+            message = f"Pod was expected by PDB {found.namespace}/{found.name} to be deleted but it wasn't"
+            plan.events.append(
+                Event(reference(PODS, pod.namespace, pod.name, pod.uid), "NotDeleted", message, "Warning")
+            )
+            continue
+        promised[pod.name] = given[pod.name]
+        plan.requeue_after = min(left + 0.01, plan.requeue_after or _DELETION_MAX + 1)
+    return promised
+
+
+def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[_scales.ExpectedPods, int]:
+    """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
+    owners = ((pod.name, pod.owners) for pod in pods)
+    if found.max_unavailable is not None:
+        total = _scales.total(views, found.namespace, owners)
+        return total, max(0, total.replicas - resolve_percentage(found.max_unavailable, total.replicas))
+    if isinstance(found.min_available, str):
+        total = _scales.total(views, found.namespace, owners)
+        return total, resolve_percentage(found.min_available, total.replicas)
+    if found.min_available is not None:
+        return _scales.ExpectedPods(len(pods)), found.min_available
+    return _scales.ExpectedPods(0), 0
+
+
+def _overlap_warnings(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
+    """A warning for one pod that another budget selects too, because such a pod cannot be evicted. This reads every
+    budget of the namespace, so it is done only when the spec or the number of pods has changed."""
+    ours = {pod.uid for pod in pods}
+    others = (other for other in views[Budget].in_namespace(found.namespace) if ours and other.uid != found.uid)
+    for other in others:
+        for pod in views[Pod].selected(other.selector, found.namespace):
+            if pod.uid in ours:
+                message = (
+                    f'Pod "{pod.namespace}"/"{pod.name}" matches multiple PodDisruptionBudgets.  '
+                    f'Chose "{found.name}" arbitrarily.'
+                )
+                regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+                return [Event(regarding, "MultiplePodDisruptionBudgets", message, "Warning")]
+    return []
+
+
+def _format_selector(selector: Object) -> str:
+    """A selector as Go prints it."""
+    labels = "".join(f"{key}: {value}," for key, value in sorted((selector.get("matchLabels") or {}).items()))
+    expressions = "".join(
+        f"LabelSelectorRequirement{{Key:{each['key']},Operator:{each['operator']},"
+        f"Values:[{' '.join(each.get('values') or ())}],}},"
+        for each in selector.get("matchExpressions") or ()
+    )
+    return (
+        f"&LabelSelector{{MatchLabels:map[string]string{{{labels}}},"
+        f"MatchExpressions:[]LabelSelectorRequirement{{{expressions}}},}}"
+    )
+
+
+def _unmanaged_message(found: Budget) -> str:
+    return (
+        f"Pods selected by this PodDisruptionBudget (selector: {_format_selector(found.selector or {})}) were "
+        "found to be unmanaged. As a result, the status of the PDB cannot be calculated correctly, which "
+        'may result in undefined behavior. To account for these pods please set ".spec.minAvailable" '
+        "field of the PDB to an integer value."
+    )
+
+
+def _conditions(before: list[Object], verdict: tuple[str, str, str], generation: int, now: datetime) -> list[Object]:
+    """The conditions with DisruptionAllowed updated. Its time changes only with its status."""
+    status, reason, message = verdict
+    current = condition(before, _ALLOWED)
+    since = current["lastTransitionTime"] if current and current["status"] == status else format_time(now)
+    new: Object = {
+        "type": _ALLOWED,
+        "status": status,
+        "observedGeneration": generation,
+        "lastTransitionTime": since,
+        "reason": reason,
+        "message": message,
+    }
+    if not generation:
+        del new["observedGeneration"]
+    return [new if one is current else one for one in before] if current else [*before, new]
+
+
+CONTROLLER = Controller(
+    name="disruption",
+    account="disruption-controller",
+    source="controllermanager",
+    watches=(
+        Watch(POD_DISRUPTION_BUDGETS, Budget, (Itself(),)),
+        Watch(PODS, Pod, (SelectedBy(Budget, "spec.selector"),), labels=True),
+        *_scales.WATCHES,
+    ),
+    writes=(Writes(POD_DISRUPTION_BUDGETS, ("patch",), "status", ("status",)),),
+    reconcile=reconcile,
+    extra_rules=({"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["get"]},),
+)

@@ -1,0 +1,313 @@
+"""Node lifecycle: a node that stops renewing its Lease becomes Unknown and is tainted, so that its pods leave it.
+
+    heartbeat (Lease renewTime, or Ready's lastHeartbeatTime) older than 50 s
+        -> conditions Ready, MemoryPressure, DiskPressure, PIDPressure become Unknown (NodeStatusUnknown);
+           its pods become not ready
+    Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute when its zone may (_zones.py)
+    Ready Unknown -> the same with node.kubernetes.io/unreachable
+    pressures, network, unschedulable -> their NoSchedule taints
+    labels kubernetes.io/os and /arch -> copied to their beta names
+
+A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
+matter. A healthy node is checked again after most of its grace period, not every few seconds, so that tens of thousands
+of nodes cost little. The time of its last heartbeat is then estimated from the difference between two of its
+timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import LEASES, NODES, PODS
+from knarr.controllers.nodes._zones import Zones, rates_from_settings
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
+
+_PERIOD: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
+_MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
+_GRACE: Final = 50.0  # seconds without heartbeat
+# The part of the grace period between two checks. If a node's clock is set back, its last heartbeat is dated to the
+# previous check, and the rest of the period must suffice for another one.
+_CHECK_FRACTION: Final = 0.6
+_STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
+_BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
+_REASON: Final = "NodeNotReady"
+_KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
+_NOT_READY: Final = "node.kubernetes.io/not-ready"
+_UNREACHABLE: Final = "node.kubernetes.io/unreachable"
+_BY_CONDITION: Final = {
+    "MemoryPressure": "node.kubernetes.io/memory-pressure",
+    "DiskPressure": "node.kubernetes.io/disk-pressure",
+    "PIDPressure": "node.kubernetes.io/pid-pressure",
+    "NetworkUnavailable": "node.kubernetes.io/network-unavailable",
+}
+_UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
+_EVICTION_TAINTS: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
+_MANAGED_TAINTS: Final = _EVICTION_TAINTS | {
+    (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values())
+}
+
+
+class Node(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
+    unschedulable: Annotated[bool | None, "spec.unschedulable"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
+    region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
+    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+    beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
+    beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
+    os: Annotated[str | None, "metadata.labels['kubernetes.io/os']"]
+    arch: Annotated[str | None, "metadata.labels['kubernetes.io/arch']"]
+    beta_os: Annotated[str | None, "metadata.labels['beta.kubernetes.io/os']"]
+    beta_arch: Annotated[str | None, "metadata.labels['beta.kubernetes.io/arch']"]
+
+
+class ZoneMember(NamedTuple):
+    """The fields of a Node that are needed to compute the health of its zone."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
+    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+    beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
+    beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
+    excluded: Annotated[str | None, "metadata.labels['node.kubernetes.io/exclude-disruption']"]
+
+
+class NodeHealth(NamedTuple):
+    """The last observed heartbeat of a node."""
+
+    uid: str
+    signs: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
+    at: datetime  # when the heartbeat arrived
+    checked: datetime  # the time of the last check
+
+
+class Lease(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    renewed: Annotated[str | None, "spec.renewTime"]
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    node: Annotated[str | None, "spec.nodeName"]
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `/name` of a Node."""
+    plan = Plan()
+    node = views[Node].get("", split(key)[1])
+    seen: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
+    if node is None:
+        seen.pop(key, None)
+        return plan
+    state = _ready_status(node)
+    left = _grace_left(views, node, seen, key, now)
+    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
+    if left < 0 and state != "Unknown":
+        # Taints and pods are handled once the view has this write, because the node may report meanwhile.
+        plan.writes.append(_mark_unknown(node, now))
+        return plan
+    unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
+    wait = _eviction_delay(views, node, now) if unhealthy else 0.0
+    patch: Object = {}
+    if (taints := _desired_taints(node, now, leave=wait == 0)) is not None:
+        patch["spec"] = {"taints": taints}
+    if labels := _beta_labels(node):
+        patch["metadata"] = {"labels": labels}
+    if patch:
+        plan.writes.append(
+            Write("patch", NODES, "", node.name, patch, uid=node.uid, revision=node.revision, missing_ok=True)
+        )
+    if unhealthy:
+        plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN if wait else _PERIOD)
+    if state == "Unknown":  # a node that still reports knows best whether its pods are ready
+        plan.writes += _mark_pods_not_ready(views, node, now)
+    return plan
+
+
+def _mark_unknown(node: Node, now: datetime) -> Write:
+    event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
+    where = (NODES, "", node.name, {"status": {"conditions": _unknown_conditions(node, now)}}, "status")
+    on_success = event if _ready_status(node) == "True" else None
+    return Write(
+        "patch", *where, "strategic", uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success
+    )
+
+
+def _beta_labels(node: Node) -> dict[str, str]:
+    """The beta labels that are missing or differ from their stable ones."""
+    labels = zip(_BETA_LABELS, (node.os, node.arch), (node.beta_os, node.beta_arch), strict=True)
+    return {key: stable for key, stable, beta in labels if stable is not None and stable != beta}
+
+
+def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
+    """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are."""
+    zones: Zones = views.memory.setdefault("zones", Zones())
+    if not zones.fresh(now):
+        states = (
+            (_zone(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
+        )
+        zones.refresh(states, rates_from_settings(views.settings), now)
+    if zones.stopped:
+        return float("inf")
+    told = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
+    return 0.0 if told else zones.wait(_zone(node), now)
+
+
+def _zone(node: Node | ZoneMember) -> str:
+    region = node.region if node.beta_region is None else node.beta_region
+    zone = node.zone if node.beta_zone is None else node.beta_zone
+    return f"{region or ''}/{zone or ''}"
+
+
+def _ready_status(node: Node) -> str | None:
+    """The status of the condition Ready."""
+    return (condition(node.conditions, "Ready") or {}).get("status")
+
+
+def _grace_seconds(views: Views) -> float:
+    return float(views.settings.get("node_grace_seconds", _GRACE))
+
+
+def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str, now: datetime) -> float:
+    """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
+    unless it has neither a status nor a Lease."""
+    lease = views[Lease].get("kube-node-lease", node.name)
+    ready = condition(node.conditions, "Ready") or {}
+    before = seen[key] if key in seen and seen[key].uid == node.uid else None
+    renewed = lease.renewed if lease else before.signs[0] if before else None  # losing the Lease is no sign of life
+    signs = (renewed, ready.get("lastHeartbeatTime"))
+    if before is None:
+        at = now if ready or lease else time_or_none(node.created) or now
+    else:
+        at = before.at if before.signs == signs else _heartbeat_time(before, renewed, now)
+    seen[key] = NodeHealth(node.uid, signs, at, now)
+    grace = _grace_seconds(views) if ready else _STARTUP_GRACE
+    return grace - (now - at).total_seconds()
+
+
+def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
+    """Estimate when the latest heartbeat arrived, from the interval between heartbeats on the node's own clock. The
+    result is never before the last check."""
+    times = time_or_none(before.signs[0]), time_or_none(renewed)
+    if times[0] is None or times[1] is None or times[0] == times[1]:
+        return now
+    return min(now, max(before.checked, before.at + (times[1] - times[0])))
+
+
+def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
+    """The node's conditions, with those of the kubelet set to Unknown unless they already are."""
+    time = format_time(now)
+    after = list(node.conditions or ())
+    for kind in _KUBELET_CONDITIONS:
+        current = condition(after, kind)
+        if current is None:
+            after.append(
+                {
+                    "type": kind,
+                    "status": "Unknown",
+                    "reason": "NodeStatusNeverUpdated",
+                    "message": "Kubelet never posted node status.",
+                    "lastHeartbeatTime": node.created,
+                    "lastTransitionTime": time,
+                }
+            )
+        elif current.get("status") != "Unknown":
+            after[after.index(current)] = current | {
+                "status": "Unknown",
+                "reason": "NodeStatusUnknown",
+                "message": "Kubelet stopped posting node status.",
+                "lastTransitionTime": time,
+            }
+    return after
+
+
+def _desired_taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
+    """The node's desired taints, or None if it already has them. Taints set by others are kept.
+    leave: evict the pods if the node is not ready."""
+    wanted: dict[tuple[str, str], Object] = {}
+
+    def want(key: str, effect: str) -> None:
+        wanted[(key, effect)] = {"key": key, "effect": effect}
+
+    state = _ready_status(node)
+    if state in ("False", "Unknown"):
+        for effect in ("NoSchedule", "NoExecute") if leave else ("NoSchedule",):
+            want(_NOT_READY if state == "False" else _UNREACHABLE, effect)
+    for kind, key in _BY_CONDITION.items():
+        found = condition(node.conditions, kind)
+        if found is not None and found.get("status") == "True":
+            want(key, "NoSchedule")
+    if node.unschedulable:
+        want(_UNSCHEDULABLE, "NoSchedule")
+    before = node.taints or []
+    after: list[Object] = []
+    for taint in before:
+        place = (taint["key"], taint["effect"])
+        # A node registers with not-ready:NoSchedule before it has any condition.
+        if (
+            place not in _MANAGED_TAINTS
+            or wanted.pop(place, None) is not None
+            or (state is None and taint["key"] == _NOT_READY)
+        ):
+            after.append(taint)
+    for taint in wanted.values():
+        after.append(taint | {"timeAdded": format_time(now)})
+    return None if after == before else after
+
+
+def _mark_pods_not_ready(views: Views, node: Node, now: datetime) -> list[Write]:
+    """Mark the node's pods as not ready, so that Services exclude them."""
+    unready = {
+        "type": "Ready",
+        "status": "False",
+        "reason": _REASON,
+        "message": "",
+        "lastTransitionTime": format_time(now),
+    }
+    writes = []
+    for pod in views[Pod].with_field("spec.nodeName", node.name):
+        if pod.ready not in (None, "False"):
+            event = Event(reference(PODS, pod.namespace, pod.name, pod.uid), _REASON, "Node is not ready", "Warning")
+            where = (PODS, pod.namespace, pod.name, {"status": {"conditions": [unready]}}, "status")
+            writes.append(Write("patch", *where, "strategic", uid=pod.uid, missing_ok=True, on_success=event))
+    return writes
+
+
+CONTROLLER = Controller(
+    name="node-lifecycle",
+    account="node-controller",
+    watches=(
+        Watch(NODES, Node, (Itself(),)),
+        Watch(NODES, ZoneMember),
+        Watch(LEASES, Lease),
+        Watch(PODS, Pod, indexes=("spec.nodeName",)),
+    ),
+    writes=(
+        Writes(NODES, ("patch",), fields=("spec.taints", *(f"metadata.labels['{key}']" for key in _BETA_LABELS))),
+        Writes(NODES, ("patch",), "status", ("status.conditions",)),
+        Writes(PODS, ("patch",), "status"),
+    ),
+    reconcile=reconcile,
+)

@@ -1,0 +1,140 @@
+"""Deletes pods that no kubelet will ever remove.
+
+These are pods on a node that is gone (after 40 s, in case it comes back), pods that are deleted but were never
+bound or whose node is out of service, and finished pods beyond a threshold of 12,500. The namespaces with the most
+lose their evicted pods first, then their oldest. Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.errors import NotFound
+from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PODS
+from knarr.controllers.nodes._disruption_target import disruption_target
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import Itself
+
+_PERIOD: Final = 20.0  # seconds between checks of all pods
+_QUARANTINE: Final = 40.0  # how many seconds a node must be gone
+_FINISHED_MAX: Final = 12_500
+_OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
+_NODE_GONE: Final = "PodGC: node no longer exists"
+_KEY: Final = "/all"
+_NODE, _DELETED, _PHASE = "spec.nodeName", "metadata.deletionTimestamp", "status.phase"
+_ENDED: Final = ("Succeeded", "Failed")
+
+
+class Node(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
+
+    @property
+    def out_of_service(self) -> bool:
+        return self.ready != "True" and any(taint.get("key") == _OUT_OF_SERVICE for taint in self.taints or ())
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    generation: Annotated[int | None, "metadata.generation"]
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    node: Annotated[str | None, "spec.nodeName"]
+    phase: Annotated[str | None, "status.phase"]
+    reason: Annotated[str | None, "status.reason"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """Check all pods, whatever the key. The deletion of a node only triggers the check earlier."""
+    plan = Plan(requeue_after=_PERIOD) if key == _KEY else Plan()
+    if key != _KEY and views[Node].get("", key[1:]) is not None:
+        return plan
+    limit = int(views.settings.get("terminated_pod_gc_threshold", _FINISHED_MAX))
+    # Only indexes are read, because there may be a million pods.
+    nodes, pods = views[Node], views[Pod]
+    gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
+    for name in _deleted_nodes(views, plan, sorted(gone), now):
+        for pod in pods.with_field(_NODE, name):
+            plan.writes += _fail_and_delete(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
+    for pod in (pod for time in sorted(pods.field_values(_DELETED)) for pod in pods.with_field(_DELETED, time)):
+        node = nodes.get("", pod.node or "")
+        if not pod.node or (node is not None and node.out_of_service):
+            plan.writes += _fail_and_delete(pod, None)
+    phases = pods.field_values(_PHASE)
+    if 0 < limit < sum(phases.get(phase, 0) for phase in _ENDED):
+        ended = (pod for phase in _ENDED for pod in pods.with_field(_PHASE, phase))
+        finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
+        plan.writes += map(_delete, _surplus_pods(finished, limit))
+    return plan
+
+
+def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
+    """The pods beyond the limit. Deleting them cuts the largest namespaces to the same size."""
+    finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace), reverse=True)
+    ranks: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
+    ranked = [(next(ranks[pod.namespace]), pod) for pod in finished]
+    return [pod for _, pod in sorted(ranked, key=lambda pair: pair[0])[limit:]]
+
+
+def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) -> list[str]:
+    """Of the nodes that the view lacks, those that have been missing for long and that the server does not have."""
+    missing = {name: views.memory.get("missing", {}).get(name, now) for name in names}
+    due = [name for name, since in missing.items() if (now - since).total_seconds() >= _QUARANTINE]
+    responses = views.ask(*(Question(NODES.path("", name)) for name in due))
+    views.memory["missing"] = missing
+    plan.report += [f"node {name} is gone; waiting to see whether it returns" for name in sorted(missing.keys() - due)]
+    return [name for name, response in zip(due, responses, strict=True) if isinstance(response, NotFound)]
+
+
+def _fail_and_delete(pod: Pod, reason: Object | None) -> list[Write]:
+    """Mark the pod Failed, so that its owner counts it correctly. Then delete it without a grace period, because no
+    kubelet will stop it."""
+    writes = []
+    if pod.phase not in _ENDED:
+        status: Object = {"phase": "Failed", "observedGeneration": pod.generation}
+        if reason is not None:
+            status["conditions"] = [reason]
+        writes.append(
+            Write(
+                "patch",
+                PODS,
+                pod.namespace,
+                pod.name,
+                {"status": status},
+                "status",
+                "strategic",
+                uid=pod.uid,
+                missing_ok=True,
+            )
+        )
+    # A pod that has ended does not wait for the status writes of others, which may fail.
+    return [*writes, _delete(pod, group=len(writes))]
+
+
+def _delete(pod: Pod, group: int = 0) -> Write:
+    return Write("delete", PODS, pod.namespace, pod.name, uid=pod.uid, grace_period=0, group=group, missing_ok=True)
+
+
+CONTROLLER = Controller(
+    name="pod-garbage-collector",
+    account="pod-garbage-collector",
+    watches=(Watch(NODES, Node, (Itself(fields=()),)), Watch(PODS, Pod, indexes=(_NODE, _DELETED, _PHASE))),
+    writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status"), Writes(NODES, ("get",))),
+    reconcile=reconcile,
+    initial=(_KEY,),
+    workers=1,
+)

@@ -1,0 +1,61 @@
+"""Resets the condition DisruptionTarget of a pod that was not deleted after all.
+
+An eviction or a preemption sets the condition first and deletes the pod afterwards. If the deletion fails, a Job's
+failure policy would take a later failure of the pod for a disruption. Source: kubernetes
+`pkg/controller/disruption/disruption.go`, syncStalePodDisruption.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, Final, NamedTuple
+
+from knarr.client.resources import PODS
+from knarr.controllers.nodes._disruption_target import disruption_target
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import time_or_none
+
+_STALE: Final = 120.0  # seconds after which the deletion is no longer expected
+_STATUS: Final = "status.conditions[type=DisruptionTarget].status"
+_BY_NODE: Final = "TerminationByKubelet"  # a node ends such a pod without deleting it
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    generation: Annotated[int | None, "metadata.generation"]
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    phase: Annotated[str | None, "status.phase"]
+    disrupted: Annotated[str | None, _STATUS]
+    reason: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
+    since: Annotated[str | None, "status.conditions[type=DisruptionTarget].lastTransitionTime"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `namespace/name` of a Pod."""
+    pod = views[Pod].get(*split(key))
+    if pod is None or pod.disrupted != "True" or pod.reason == _BY_NODE:
+        return Plan()
+    if pod.deleted is not None or pod.phase in ("Succeeded", "Failed"):
+        return Plan()
+    since = time_or_none(pod.since)
+    if since is not None and (left := _STALE - (now - since).total_seconds()) > 0:
+        return Plan(requeue_after=left)
+    body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}
+    where = (PODS, pod.namespace, pod.name, body, "status")
+    # Check the revision, because a pod that was deleted meanwhile must keep the condition.
+    return Plan([Write("patch", *where, "strategic", uid=pod.uid, revision=pod.revision, missing_ok=True)])
+
+
+CONTROLLER = Controller(
+    name="stale-disruption",
+    account="stale-disruption-controller",
+    watches=(Watch(PODS, Pod, (Itself(containing=(_STATUS, "True")),)),),
+    writes=(Writes(PODS, ("patch",), "status"),),
+    reconcile=reconcile,
+)

@@ -1,0 +1,130 @@
+"""Taint eviction: deletes pods that do not tolerate the NoExecute taints of their node, or only for a limited time.
+
+    no toleration for one of the taints  -> at once
+    tolerationSeconds                    -> the shortest of them; other taints or tolerations never postpone that time
+    the taints go before that            -> the pod stays
+
+The time counts only while this controller sees the pod and the taint, not while the cluster is switched off.
+
+Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PODS
+from knarr.controllers.nodes._disruption_target import disruption_target
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import Itself, NamedByField
+from knarr.pods import Placement
+
+_REASON: Final = "DeletionByTaintManager"
+
+
+class Node(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    generation: Annotated[int | None, "metadata.generation"]
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    node: Annotated[str | None, "spec.nodeName"]
+    tolerations: Annotated[list[dict[str, Any]] | None, "spec.tolerations"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
+    disruption: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `/name` of a Node."""
+    plan = Plan()
+    node = views[Node].get("", split(key)[1])
+    taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
+    waiting: dict[str, float] = views.memory.pop(key, {})  # when pods must leave, by uid, as POSIX times
+    if not taints and not waiting:
+        return plan
+    leaving: dict[str, float] = {}
+    for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
+        if pod.deleted is not None and _is_marked(pod):
+            continue
+        tolerated = seconds_tolerated(pod.tolerations or [], taints)
+        if tolerated is None:
+            if pod.uid in waiting:
+                plan.events.append(_event(pod, f"Cancelling deletion of Pod {pod.namespace}/{pod.name}"))
+            continue
+        leaving[pod.uid] = min(now.timestamp() + tolerated, waiting.get(pod.uid, math.inf))
+        if (left := leaving[pod.uid] - now.timestamp()) > 0:
+            plan.requeue_after = min(plan.requeue_after or left, left)
+        else:
+            plan.writes += _evict(pod, now)
+    if leaving:
+        views.memory[key] = leaving
+    return plan
+
+
+def _is_marked(pod: Pod) -> bool:
+    return (pod.disrupted, pod.disruption) == ("True", _REASON)
+
+
+def _evict(pod: Pod, now: datetime) -> list[Write]:
+    """Write the reason into the pod's status, then delete the pod. One that is terminating gets the reason too, because
+    a Job's podFailurePolicy may ignore the pods of a lost node."""
+    target = disruption_target(pod, "True", _REASON, "Taint manager: deleting due to NoExecute taint", now)
+    where = (PODS, pod.namespace, pod.name)
+    status = {"status": {"conditions": [target]}}
+    event = _event(pod, f"Marking for deletion Pod {pod.namespace}/{pod.name}")
+    failed = replace(_event(pod, "Cannot mark the pod for deletion: {error}"), type="Warning")
+    mark = Write("patch", *where, status, "status", "strategic", uid=pod.uid, missing_ok=True, on_failure=failed)
+    if pod.deleted is not None:
+        return [mark]
+    # A pod that is marked does not wait for the status writes of others, which may fail.
+    writes = [] if _is_marked(pod) else [mark]
+    return [*writes, Write("delete", *where, uid=pod.uid, group=len(writes), missing_ok=True, on_success=event)]
+
+
+def _event(pod: Pod, message: str) -> Event:
+    return Event(reference(PODS, pod.namespace, pod.name, pod.uid), "TaintManagerEviction", message)
+
+
+def seconds_tolerated(tolerations: list[Object], taints: list[Object]) -> float | None:
+    """How long a pod may stay: None for forever, 0 for not at all. For each taint, the first toleration that matches
+    counts."""
+    limits: list[float] = []
+    for taint in taints:
+        matching = (one for one in tolerations if Placement({"tolerations": [one]}).tolerates([taint], taint["effect"]))
+        if (first := next(matching, None)) is None:
+            return 0.0
+        if first.get("tolerationSeconds") is not None:
+            limits.append(max(0.0, first["tolerationSeconds"]))
+    return min(limits, default=None)
+
+
+CONTROLLER = Controller(
+    name="taint-eviction",
+    account="taint-eviction-controller",
+    watches=(
+        Watch(NODES, Node, (Itself(fields=("spec.taints",)),)),
+        Watch(
+            PODS,
+            Pod,
+            (NamedByField("spec.nodeName", fields=("spec.nodeName", "spec.tolerations")),),
+            indexes=("spec.nodeName",),
+        ),
+    ),
+    writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status")),
+    reconcile=reconcile,
+)

@@ -1,0 +1,153 @@
+"""Endpoints: the older form of EndpointSlice, with one object per Service and at most 1,000 addresses.
+
+Source: kubernetes `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v1/endpoints/util.go`.
+"""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINTS, PODS, SERVICES
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import Itself, SelectedBy
+from knarr.controllers.services._endpoints import (
+    POD_FIELDS,
+    Pod,
+    PortEncoder,
+    Service,
+    dns_hostname,
+    is_endpoint,
+    target_ref,
+    trigger_time_annotation,
+)
+
+_MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
+_MANAGER: Final = "endpoint-controller"
+_HEADLESS: Final = "service.kubernetes.io/headless"
+_OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
+_ADDRESSES_MAX: Final = 1000
+
+
+class Endpoints(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    labels: Annotated[dict[str, str] | None, "metadata.labels"]
+    over: Annotated[str | None, "metadata.annotations['endpoints.kubernetes.io/over-capacity']"]
+    subsets: Annotated[list[dict[str, Any]] | None, "subsets"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `namespace/name` of a Service."""
+    plan = Plan()
+    namespace, name = split(key)
+    service = views[Service].get(namespace, name)
+    found = views[Endpoints].get(namespace, name)
+    if service is None:
+        # Only objects of this controller; Endpoints of others (leader election, operators) do not have this label.
+        if found is not None and (found.labels or {}).get(_MANAGED_BY) == _MANAGER:
+            plan.writes.append(Write("delete", ENDPOINTS, namespace, name, uid=found.uid, missing_ok=True))
+        return plan
+    if not service.selector or service.type == "ExternalName" or service.deleted is not None:
+        return plan
+    subsets, over, annotations = _subsets(views, service)
+    labels = {key: value for key, value in (service.labels or {}).items() if key not in (_HEADLESS, _MANAGED_BY)}
+    labels[_MANAGED_BY] = _MANAGER
+    if service.headless:
+        labels[_HEADLESS] = ""
+    body: Object = {
+        "apiVersion": "v1",
+        "kind": "Endpoints",
+        "metadata": {"name": name, "labels": labels, "annotations": annotations},
+        "subsets": subsets,
+    }
+    if found is None:
+        plan.writes.append(Write("create", ENDPOINTS, namespace, body=body))
+    elif (_normalize_subsets(found.subsets), found.labels or {}, bool(found.over)) != (
+        _normalize_subsets(subsets),
+        labels,
+        over,
+    ):
+        body["metadata"] |= {"uid": found.uid, "resourceVersion": str(found.revision)}
+        plan.writes.append(Write("update", ENDPOINTS, namespace, name, body, uid=found.uid, revision=found.revision))
+    return plan
+
+
+def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object]:
+    """Subsets by ports, with ready and not-ready addresses separated, in a stable order; whether addresses were
+    omitted; annotations."""
+    family = (service.families or ["IPv4"])[0]
+    groups: dict[str, tuple[list[Object], list[Object]]] = {}
+    pods = [
+        pod
+        for pod in views[Pod].labelled(service.selector, service.namespace)
+        if is_endpoint(pod, service, terminating=False) and pod.address(family)
+    ]
+    pods.sort(key=lambda pod: (not pod.is_ready, pod.name))
+    texts = PortEncoder(service)
+    for pod in pods[:_ADDRESSES_MAX]:
+        ports_text = texts.of(pod)
+        if ports_text == "[]" and not service.headless:
+            continue
+        address: Object = {"ip": pod.address(family), "targetRef": target_ref(pod)}
+        if pod.node:
+            address["nodeName"] = pod.node
+        if dns_hostname(pod, service):
+            address["hostname"] = dns_hostname(pod, service)
+        ready, not_ready = groups.setdefault(ports_text, ([], []))
+        if pod.is_ready or service.not_ready_too:
+            ready.append(address)
+        elif _is_listed(pod):
+            not_ready.append(address)
+    subsets: list[Object] = []
+    for ports_text, (ready, not_ready) in sorted(groups.items()):
+        subset: Object = {}
+        if ready:
+            subset["addresses"] = sorted(ready, key=lambda a: str(a["ip"]))
+        if not_ready:
+            subset["notReadyAddresses"] = sorted(not_ready, key=lambda a: str(a["ip"]))
+        ports = json.loads(ports_text)
+        if ports:
+            subset["ports"] = ports
+        if ready or not_ready:
+            subsets.append(subset)
+    over = len(pods) > _ADDRESSES_MAX
+    return subsets, over, trigger_time_annotation(service, pods) | ({_OVER_CAPACITY: "truncated"} if over else {})
+
+
+def _is_listed(pod: Pod) -> bool:
+    """Whether a pod is listed at all. Pods that can never become ready again are not."""
+    if pod.restart == "Never":
+        return pod.phase not in ("Failed", "Succeeded")
+    if pod.restart == "OnFailure":
+        return pod.phase != "Succeeded"
+    return True
+
+
+def _normalize_subsets(subsets: list[Object] | None) -> list[str]:
+    """Subsets in a comparable form. Empty port names are not stored, so they are ignored."""
+    normal = []
+    for subset in subsets or []:
+        ports = [{key: value for key, value in port.items() if value != ""} for port in subset.get("ports") or []]
+        normal.append(json.dumps({**subset, "ports": ports}, sort_keys=True))
+    return sorted(normal)
+
+
+CONTROLLER = Controller(
+    name="endpoint",
+    account="endpoint-controller",
+    watches=(
+        Watch(SERVICES, Service, (Itself(),)),
+        Watch(PODS, Pod, (SelectedBy(Service, "spec.selector", plain=True, fields=POD_FIELDS),), labels=True),
+        Watch(ENDPOINTS, Endpoints, (Itself(),)),
+    ),
+    writes=(Writes(ENDPOINTS, ("create", "delete", "get", "update")),),
+    reconcile=reconcile,
+    extra_rules=({"apiGroups": [""], "resources": ["endpoints/restricted"], "verbs": ["create"]},),
+)

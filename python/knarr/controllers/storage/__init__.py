@@ -1,0 +1,1 @@
+"""Controllers that provision, bind, attach and protect volumes."""

@@ -1,0 +1,95 @@
+"""Creates the claim for a pod's ephemeral volume. It is deleted with the pod. Source: kubernetes
+`pkg/controller/volume/ephemeral`."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, Any, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import controller_reference, split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import Itself
+from knarr.controllers.storage._rows import controller_uid
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
+
+
+class Claim(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is namespace/name of a pod or a claim. A claim is named POD-VOLUME, and both names may contain
+    hyphens."""
+    plan = Plan()
+    namespace, name = split(key)
+    parts = name.split("-")
+    for count in range(1, len(parts) + 1):
+        pod = views[Pod].get(namespace, "-".join(parts[:count]))
+        if pod is None or pod.deleted is not None:
+            continue
+        for volume in pod.volumes or ():
+            if name in (pod.name, f"{pod.name}-{volume['name']}"):
+                _ensure_claim(views, plan, pod, volume)
+    return plan
+
+
+def _ensure_claim(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
+    template = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
+    if template is None:
+        return
+    name = f"{pod.name}-{volume['name']}"
+    claim = views[Claim].get(pod.namespace, name)
+    if claim is None:
+        meta = template.get("metadata") or {}
+        body = {
+            "apiVersion": "v1",
+            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
+            "metadata": {
+                "name": name,
+                "ownerReferences": [controller_reference(PODS, pod.name, pod.uid)],
+                "labels": meta.get("labels"),
+                "annotations": meta.get("annotations"),
+            },
+            "spec": template["spec"],
+        }
+        failed = _failed_binding_event(pod, volume, f"create PVC {name}: {{error}}")
+        plan.writes.append(
+            Write("create", PERSISTENT_VOLUME_CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed)
+        )
+    elif controller_uid(claim.owners) != pod.uid:
+        why = f"PVC {pod.namespace}/{name} was not created for pod {pod.namespace}/{pod.name} (pod is not owner)"
+        plan.events.append(_failed_binding_event(pod, volume, why))
+
+
+def _failed_binding_event(pod: Pod, volume: Object, why: str) -> Event:
+    regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+    return Event(regarding, "FailedBinding", f"ephemeral volume {volume['name']}: {why}", "Warning")
+
+
+CONTROLLER = Controller(
+    name="ephemeral-volume",
+    account="ephemeral-volume-controller",
+    source="ephemeral_volume",
+    watches=(
+        Watch(PODS, Pod, (Itself(fields=(), containing=("spec.volumes", '"ephemeral"')),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),)),
+    ),
+    writes=(Writes(PERSISTENT_VOLUME_CLAIMS, ("create",)),),
+    reconcile=reconcile,
+    extra_rules=({"apiGroups": [""], "resources": ["pods/finalizers"], "verbs": ["update"]},),
+)

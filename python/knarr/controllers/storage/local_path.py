@@ -1,0 +1,324 @@
+"""Provisions the volumes of class `local-path`: a folder on the node that the scheduler chose for the first pod of a
+claim.
+
+    claim with this provisioner and a chosen node --> PersistentVolume of type local, for this claim and on this node
+    claim grows --> the volume's size grows too       volume released, policy Delete --> folder removed, then the volume
+
+    the chosen node is gone --> the choice is withdrawn, and the scheduler makes another
+    its Node lists the volume, or a pod has run with it --> the volume is marked, and its folder is never created again
+
+The node creates the folder when a pod first uses it, and removes it on request. This works like any other
+provisioner of Kubernetes, through the same annotations and the same finalizer, which keeps a deleted volume until its
+folder is removed. Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
+from knarr.controllers.storage._protection import protect, unprotect
+from knarr.controllers.storage._rows import (
+    OLD_PROVISIONER,
+    PROVISIONED_BY,
+    PROVISIONER,
+    SELECTED_NODE,
+    Claim,
+    Node,
+    StorageClass,
+    Volume,
+    clear_selected_node,
+    patch_volume,
+    require_claim_gone,
+    require_claim_unchanged,
+)
+from knarr.kits.text.quantity import amount
+
+NAME: Final = "knarr.dev/local-path"
+FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
+_RELEASED: Final = "released.knarr.dev/"  # the prefix of a Node annotation, followed by a volume's name
+CREATED: Final = "knarr.dev/directory-created"
+_HOST: Final = "kubernetes.io/hostname"
+_CLAIM_UID: Final = "spec.claimRef.uid"
+_PENDING: Final = ("status.phase", "Pending")
+_RECHECK_SECONDS: Final = 60.0
+
+
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
+    phase: Annotated[str | None, "status.phase"]
+    started: Annotated[str | None, "status.startTime"]
+    node: Annotated[str | None, "spec.nodeName"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is namespace/name of a claim or a pod, /name of a volume or a node, or /uid of a volume's claim."""
+    plan = Plan()
+    namespace, name = split(key)
+    if not namespace:
+        if (node := views[Node].get("", name)) is not None:
+            _mark_listed(views, plan, node)
+        if (volume := views[Volume].get("", name)) is not None:
+            _sync_volume(views, plan, volume)
+        elif not name.startswith("pvc-"):
+            for volume in views[Volume].with_field(_CLAIM_UID, name):
+                _cancel_removal(views, plan, volume)
+        elif (claim := views[Claim].of_uid(name.removeprefix("pvc-"))) is not None and _needs_volume(views, claim):
+            # The volume was deleted before the claim was bound to it, unless the view of claims is behind.
+            _provision(views, plan, claim)
+            if plan.writes:
+                plan.writes = [require_claim_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
+        return plan
+    if (pod := views[Pod].get(namespace, name)) is not None:
+        _mark_used(views, plan, pod)
+    if (claim := views[Claim].get(namespace, name)) is not None:
+        if _needs_volume(views, claim):
+            _provision(views, plan, claim)
+        elif (volume := views[Volume].get("", claim.volume_name or "")) is not None:
+            _expand(plan, claim, volume)
+    return plan
+
+
+def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
+    """Plan only the volume's next step, because each write is conditional on its revision and wakes the key again."""
+    if volume.annotation(PROVISIONED_BY) != NAME:
+        return
+    _remove_released_volume(views, plan, volume)
+    if not plan.writes:
+        _sync_finalizer(plan, volume)
+    if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
+        _expand(plan, claim, volume)
+    if not plan.writes and not volume.annotation(CREATED) and (node := _node_of(views, volume)) is not None:
+        _mark_listed(views, plan, node, only=volume.name)
+
+
+def _sync_finalizer(plan: Plan, volume: Volume) -> None:
+    """Keep the finalizer on a volume whose folder will have to be removed. A volume that is deleted without a claim is
+    never released, so its folder stays."""
+    will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_volume_host_name(volume))
+    if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
+        if FINALIZER in (volume.finalizers or ()):
+            plan.writes.append(unprotect(PERSISTENT_VOLUMES, volume, FINALIZER))
+    elif volume.phase == "Bound":
+        plan.writes += protect(PERSISTENT_VOLUMES, volume, FINALIZER)
+
+
+def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
+    """Mark the volumes that a Node lists as created. It is trusted only for its own volumes."""
+    names = set((node.created_volumes or "").split(","))
+    for name in sorted(names & {only} if only else names):
+        volume = views[Volume].get("", name)
+        if volume is not None and _volume_host_name(volume) == _host_name(node):
+            _mark_created(plan, volume)
+
+
+def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
+    """Mark a started pod's volumes as created, for older agents that list none. Hollow nodes create no folders."""
+    node = views[Node].get("", pod.node or "")
+    if pod.phase not in ("Running", "Succeeded") or node is None or (node.runtime or "").startswith("hollow:"):
+        return
+    for each in pod.volumes or ():
+        named = (each.get("persistentVolumeClaim") or {}).get("claimName", "")
+        claim = views[Claim].get(pod.namespace, f"{pod.name}-{each['name']}" if "ephemeral" in each else named)
+        if claim is None or (pod.started or "") < (claim.created or ""):
+            continue  # the pod had an earlier claim of that name
+        if (volume := views[Volume].get("", claim.volume_name or "")) is not None and volume.is_for(claim):
+            _mark_created(plan, volume)
+
+
+def _mark_created(plan: Plan, volume: Volume) -> None:
+    if volume.annotation(PROVISIONED_BY) == NAME and not volume.annotation(CREATED):
+        body = {"metadata": {"annotations": {CREATED: "true"}}}
+        plan.writes.append(Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
+
+
+def _needs_volume(views: Views, claim: Claim) -> bool:
+    provisioner = claim.annotation(PROVISIONER if claim.has(PROVISIONER) else OLD_PROVISIONER)
+    is_waiting = provisioner == NAME and claim.deleted is None and not claim.volume_name
+    return is_waiting and views[Volume].get("", f"pvc-{claim.uid}") is None
+
+
+def _provision(views: Views, plan: Plan, claim: Claim) -> None:
+    found, chosen = views[StorageClass].get("", claim.storage_class), claim.annotation(SELECTED_NODE)
+    if found is None or found.provisioner != NAME or (found.waits_for_consumer and not chosen):
+        return
+    node = views[Node].get("", chosen)
+    regarding = reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid)
+    wrong = ""
+    if not chosen:
+        wrong = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
+    elif node is None:
+        wrong = f'node "{chosen}" not found'
+        plan.writes.append(clear_selected_node(claim))
+    elif not node.folder:
+        wrong = f"node {chosen} does not report its volume directory"
+    elif set(claim.get("accessModes") or ()) - {"ReadWriteOnce", "ReadWriteOncePod"}:
+        wrong = "a volume on one node can only be ReadWriteOnce or ReadWriteOncePod"
+    elif claim.get("volumeMode") == "Block":
+        wrong = "block volumes are not supported"
+    elif claim.get("dataSource") or claim.get("dataSourceRef"):
+        wrong = "dataSource is not supported"
+    elif claim.get("volumeAttributesClassName"):
+        wrong = "volumeAttributesClassName is not supported"
+    elif any((claim.get("selector") or {}).values()):
+        wrong = "a selector only chooses among existing volumes"
+    if wrong or node is None:
+        text = f'failed to provision volume with StorageClass "{found.name}": {wrong}'
+        plan.events.append(Event(regarding, "ProvisioningFailed", text, "Warning"))
+        return
+    if found.parameters:
+        text = f'the parameters {", ".join(sorted(found.parameters))} of StorageClass "{found.name}" have no effect'
+        plan.events.append(Event(regarding, "ParametersIgnored", text, "Warning"))
+    name = f"pvc-{claim.uid}"
+    here = {"key": _HOST, "operator": "In", "values": [_host_name(node)]}
+    body: Object = {
+        "apiVersion": "v1",
+        "kind": PERSISTENT_VOLUMES.kind,
+        "metadata": {"name": name, "annotations": {PROVISIONED_BY: NAME}},
+        "spec": {
+            "accessModes": claim.get("accessModes"),
+            "capacity": {"storage": claim.requests["storage"]},
+            "claimRef": regarding,
+            "local": {"path": f"{node.folder}/{name}"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            "persistentVolumeReclaimPolicy": found.reclaim or "Delete",
+            "storageClassName": found.name,
+            "volumeMode": "Filesystem",
+        },
+    }
+    if body["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
+        body["metadata"]["finalizers"] = [FINALIZER]
+    if found.mount_options:
+        body["spec"]["mountOptions"] = found.mount_options
+    done = Event(regarding, "ProvisioningSucceeded", f"Successfully provisioned volume {name}")
+    plan.writes.append(Write("create", PERSISTENT_VOLUMES, body=body, exists_ok=True, on_success=done))
+
+
+def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
+    """Raise the volume's capacity to the request. A folder has no size limit, so only the number changes."""
+    is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
+    is_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+    if is_bound and is_small and volume.annotation(PROVISIONED_BY) == NAME:
+        plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
+
+
+def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
+    """Remove a released volume's folder, then the volume, because a deleted volume triggers no retry. The folder is
+    skipped if the node is gone, or is a hollow node without a server."""
+    if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
+        return
+    if not volume.claim_uid:
+        return  # an administrator has freed it for another claim, and the phase will follow
+    has_finalizer = FINALIZER in (volume.finalizers or ())
+    if volume.deleted is not None and not has_finalizer:
+        return  # its folder is removed already, or it was deleted in a way that keeps the folder
+    regarding = reference(PERSISTENT_VOLUMES, "", volume.name, volume.uid)
+    if not _volume_host_name(volume):
+        text = f"the volume's path or node affinity is not one that {NAME} creates"
+        plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
+        return
+    claim = views[Claim].of_uid(volume.claim_uid)
+    if claim is None or claim.volume_name in (None, "", volume.name):
+        plan.writes.append(require_claim_gone(volume))
+    elif volume.name != f"pvc-{claim.uid}" or volume.annotation(CREATED):
+        # This volume was pointed at a claim that is bound to another volume. Keep its data while the claim exists.
+        plan.requeue_after = _RECHECK_SECONDS
+        return
+    # The empty patch fails if the volume has changed since, for example to the policy Retain.
+    plan.writes.append(patch_volume(volume, {}))
+    node = _node_of(views, volume)
+    if node is not None and node.port:
+        text = f"the folder on node {node.name} cannot be removed: {{error}}"
+        failed = Event(regarding, "VolumeFailedDelete", text, "Warning")
+        route = f"proxy/volumes/{volume.name}/remove"
+        unmark = _mark_released(node, volume, None, group=3)
+        plan.writes += [
+            _mark_released(node, volume, "true", group=1),
+            Write("create", NODES, "", node.name, {}, route, group=2, on_failure=failed),
+            unmark,
+        ]
+        plan.failed = lambda _: [unmark]
+    if volume.deleted is None:
+        delete = Write("delete", PERSISTENT_VOLUMES, "", volume.name, uid=volume.uid, revision=volume.revision)
+        plan.writes.append(replace(delete, group=4, missing_ok=True))
+    if has_finalizer:
+        body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [FINALIZER]}}
+        finish = Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, patch_type="strategic", uid=volume.uid)
+        plan.writes.append(replace(finish, group=5, missing_ok=True))
+
+
+def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
+    """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This has a key of its own,
+    because the volume's is busy with that removal."""
+    is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
+    if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
+        plan.writes.append(replace(_mark_released(node, volume, None, group=0), missing_ok=True))
+
+
+def _host_name(node: Node) -> str:
+    return (node.labels or {}).get(_HOST, node.name)
+
+
+def _node_of(views: Views, volume: Volume) -> Node | None:
+    host = _volume_host_name(volume)
+    named = views[Node].get("", host)
+    if named is not None and _host_name(named) == host:
+        return named
+    return next((node for node in views[Node].all() if _host_name(node) == host), None)
+
+
+def _volume_host_name(volume: Volume) -> str:
+    """The host name of its node; "" if the volume does not have the form that `_provision` gives it."""
+    if not (volume.get("local") or {}).get("path", "").endswith(f"/{volume.name}"):
+        return ""
+    match volume.get("nodeAffinity"):
+        case {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"operator": "In", "values": [str(host)]}]}]}}:
+            return host
+    return ""
+
+
+def _mark_released(node: Node, volume: Volume, value: str | None, group: int) -> Write:
+    """Set or clear the Node annotation that permits a volume's removal. A node may not read unused volumes itself."""
+    body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
+    return Write("patch", NODES, "", node.name, body, group=group)
+
+
+CONTROLLER = Controller(
+    name="local-path",
+    account="local-path-provisioner",
+    watches=(
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),)),
+        Watch(
+            PERSISTENT_VOLUMES, Volume, (Itself(), NamedByField(_CLAIM_UID, fields=("spec",))), indexes=(_CLAIM_UID,)
+        ),
+        Watch(STORAGE_CLASSES, StorageClass, (Every(Claim, with_field=_PENDING),)),
+        Watch(
+            NODES,
+            Node,
+            (
+                Itself(fields=("metadata.annotations['knarr.dev/created-volumes']",)),
+                Every(Claim, with_field=_PENDING, fields=("metadata.annotations['knarr.dev/volumes']",)),
+            ),
+        ),
+        # "Claim" matches both persistentVolumeClaim and volumeClaimTemplate.
+        Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
+    ),
+    writes=(
+        Writes(PERSISTENT_VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),
+        Writes(NODES, ("create",), "proxy"),
+        Writes(NODES, ("patch",)),
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("get", "patch")),
+    ),
+    reconcile=reconcile,
+)

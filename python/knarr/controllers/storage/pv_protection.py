@@ -1,0 +1,45 @@
+"""A deleted volume is removed only when no claim is bound to it. Source: kubernetes
+`pkg/controller/volume/pvprotection`."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, Final, NamedTuple
+
+from knarr.client.resources import PERSISTENT_VOLUMES
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Plan
+from knarr.controllers.runtime.wakes import Itself
+from knarr.controllers.storage._protection import awaits_finalizer, protect, unprotect
+
+FINALIZER: Final = "kubernetes.io/pv-protection"
+
+
+class Volume(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+    phase: Annotated[str | None, "status.phase"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `/name` of a volume."""
+    volume = views[Volume].get(*split(key))
+    if volume is None:
+        return Plan()
+    if awaits_finalizer(volume, FINALIZER) and volume.phase != "Bound":
+        return Plan([unprotect(PERSISTENT_VOLUMES, volume, FINALIZER)])
+    return Plan(protect(PERSISTENT_VOLUMES, volume, FINALIZER))
+
+
+CONTROLLER = Controller(
+    name="persistentvolume-protection",
+    account="pv-protection-controller",
+    watches=(Watch(PERSISTENT_VOLUMES, Volume, (Itself(),)),),
+    writes=(Writes(PERSISTENT_VOLUMES, ("patch",), fields=("metadata.finalizers",)),),
+    reconcile=reconcile,
+)

@@ -1,0 +1,1 @@
+"""Controllers that create pods and decide how many run."""

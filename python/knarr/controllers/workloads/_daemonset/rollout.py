@@ -1,0 +1,128 @@
+"""Decides how pods with an old template are replaced. With `maxUnavailable` the old pod is deleted first, with
+`maxSurge` the new one is created first. Pure arithmetic on the pods of each node.
+
+Source: kubernetes `pkg/controller/daemon/update.go`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TypeAlias
+
+from knarr.controllers._pods import resolve_percentage
+from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
+
+#: A node's new pod and its old one. None if it has several of either, because the surplus is deleted first.
+Pair: TypeAlias = tuple[Pod | None, Pod | None] | None
+
+
+@dataclass(slots=True)
+class Step:
+    """Pods to delete, and nodes that get a new pod."""
+
+    delete: list[Pod] = field(default_factory=list)
+    create: list[str] = field(default_factory=list)
+
+
+def allows_surge(found: DaemonSet) -> bool:
+    """Whether a node may temporarily have two pods."""
+    return resolve_percentage((found.rolling or {}).get("maxSurge"), 1) > 0
+
+
+def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
+    """Whether a pod has the current template. A new default can change the hash of the same template, so a matching
+    generation counts too, unless the pod comes from an earlier DaemonSet."""
+    labels = pod.labels or {}
+    if labels.get(REVISION) == digest:
+        return True
+    generation = (found.annotations or {}).get(GENERATION)
+    return (
+        bool(generation) and labels.get(POD_GENERATION) == generation and (pod.created or "") >= (found.created or "")
+    )
+
+
+def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
+    alive = [pod for pod in pods if pod.deleted is None]
+    new = [pod for pod in alive if is_new(found, pod, digest)]
+    old = [pod for pod in alive if not is_new(found, pod, digest)]
+    if len(new) > 1 or len(old) > 1:
+        return None
+    return (new[0] if new else None), (old[0] if old else None)
+
+
+def replace(
+    found: DaemonSet,
+    on_nodes: Mapping[str, list[Pod]],
+    wanted: set[str],
+    digest: str,
+    now: datetime,
+    refusals: Mapping[str, int],
+) -> Step:
+    """Plan the next step of the rollout. on_nodes: the pods of each node; wanted: the nodes that should run a pod.
+    Nodes with fewer rejected writes go first."""
+    bounds = found.rolling or {}
+    unavailable, surge = (
+        resolve_percentage(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge")
+    )
+    nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
+    pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
+
+    def available(pod: Pod | None) -> bool:
+        return pod is not None and pod.wait(found, now) == 0.0
+
+    if surge:
+        return _create_first(pairs, wanted, surge, available)
+    return _delete_first(pairs, unavailable or min(1, len(wanted)), available)
+
+
+def _delete_first(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod | None], bool]) -> Step:
+    """Delete old pods: first all that do not work, then others as long as at most `most` nodes lack an available
+    pod."""
+    missing = 0
+    useless: list[Pod] = []
+    candidates: list[Pod] = []
+    for pair in pairs.values():
+        new, old = pair or (None, None)
+        if new is None and old is not None and available(old):
+            candidates.append(old)
+            continue
+        if new is None and old is not None:
+            useless.append(old)
+        if old is not None or not available(new):
+            missing += 1
+    return Step(delete=useless + candidates[: max(0, most - missing)])
+
+
+def _create_first(
+    pairs: Mapping[str, Pair], wanted: set[str], most: int, available: Callable[[Pod | None], bool]
+) -> Step:
+    """Create new pods next to old ones, on at most `most` nodes at once, and delete the old ones when the new ones are
+    available. Nodes that should not have a pod any more lose theirs when enough others are available."""
+    step = Step()
+    candidates: list[str] = []
+    leaving: list[Pod] = []
+    surging = serving = 0
+    for node, pair in pairs.items():
+        if pair is None:
+            surging += 1
+            continue
+        new, old = pair
+        serving += available(old if old is not None else new)
+        if old is None:
+            continue
+        if new is not None:
+            if available(new):
+                step.delete.append(old)
+            else:
+                surging += 1
+        elif node not in wanted:
+            (leaving if available(old) else step.delete).append(old)
+        elif available(old):
+            candidates.append(node)
+        else:
+            step.create.append(node)
+    step.create += candidates[: max(0, most - surging)]
+    step.delete += leaving[: max(0, serving - len(wanted))]
+    return step

@@ -1,0 +1,164 @@
+"""The status and conditions of a Deployment, with Kubernetes' reasons and messages.
+
+Source: kubernetes `pkg/controller/deployment/{sync,progress}.go`, `util/deployment_util.go`.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.controllers.runtime.objects import condition, with_condition
+from knarr.controllers.workloads._deployment.rollout import (
+    Deployment,
+    ReplicaSet,
+    min_available,
+    seconds_left,
+    sorted_by_age,
+)
+from knarr.kits.text.timestamps import format_time, time_or_none
+
+_REASON_COMPLETE: Final = "NewReplicaSetAvailable"
+_REASON_TIMED_OUT: Final = "ProgressDeadlineExceeded"
+
+
+def new_condition(kind: str, status: str, reason: str, message: str, now: datetime) -> Object:
+    time = format_time(now)
+    return {
+        "type": kind,
+        "status": status,
+        "lastUpdateTime": time,
+        "lastTransitionTime": time,
+        "reason": reason,
+        "message": message,
+    }
+
+
+def calculate(
+    deployment: Deployment, new: ReplicaSet | None, sets: list[ReplicaSet], conditions: list[Object], now: datetime
+) -> Object:
+    """Build the status with its replica counts and the Available condition."""
+    available = sum(row.counted("availableReplicas") for row in sets)
+    status: Object = {
+        "observedGeneration": deployment.generation or 0,
+        "replicas": sum(row.counted("replicas") for row in sets),
+        "updatedReplicas": new.counted("replicas") if new else 0,
+        "readyReplicas": sum(row.counted("readyReplicas") for row in sets),
+        "availableReplicas": available,
+        "unavailableReplicas": max(0, sum(row.replicas for row in sets) - available),
+    }
+    if available >= min_available(deployment):
+        found = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
+    else:
+        found = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
+    status["conditions"] = with_condition(conditions, new_condition("Available", *found, now))
+    return status
+
+
+def is_complete(deployment: Deployment, status: Object) -> bool:
+    """All pods are new and available, and the current spec was processed."""
+    wanted = deployment.replicas
+    return bool(
+        status["updatedReplicas"] == wanted
+        and status["replicas"] == wanted
+        and status["availableReplicas"] == wanted
+        and status["observedGeneration"] >= (deployment.generation or 0)
+    )
+
+
+def _is_progressing(deployment: Deployment, status: Object) -> bool:
+    before = deployment.status or {}
+
+    def was(field: str) -> int:
+        return int(before.get(field) or 0)
+
+    old_after = status["replicas"] - status["updatedReplicas"]
+    return bool(
+        status["updatedReplicas"] > was("updatedReplicas")
+        or old_after < was("replicas") - was("updatedReplicas")
+        or status["readyReplicas"] > was("readyReplicas")
+        or status["availableReplicas"] > was("availableReplicas")
+    )
+
+
+def rollout_conditions(
+    deployment: Deployment, new: str, sets: list[ReplicaSet], status: Object, now: datetime
+) -> float | None:
+    """Sets Progressing and ReplicaFailure in `status`. new: the name of the new set, or "" if there is none. Returns
+    the seconds after which to check for a missed deadline."""
+    conditions: list[Object] = status["conditions"]
+    deadline = deployment.deadline
+    current = condition(conditions, "Progressing")
+    if deadline is None:
+        conditions = [c for c in conditions if c.get("type") != "Progressing"]
+    finished = status["replicas"] == status["updatedReplicas"] and current and current.get("reason") == _REASON_COMPLETE
+    if deadline is not None and not finished:
+        subject = f'ReplicaSet "{new}"' if new else f'Deployment "{deployment.name}"'
+        if is_complete(deployment, status):
+            done = new_condition(
+                "Progressing", "True", _REASON_COMPLETE, f"{subject} has successfully progressed.", now
+            )
+            conditions = with_condition(conditions, done)
+        elif _is_progressing(deployment, status):
+            moving = new_condition("Progressing", "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
+            if current and current.get("status") == "True":
+                moving["lastTransitionTime"] = current.get("lastTransitionTime")
+            conditions = [c for c in conditions if c.get("type") != "Progressing"] + [moving]
+        elif timed_out(deployment, current, now):
+            late = new_condition(
+                "Progressing", "False", _REASON_TIMED_OUT, f"{subject} has timed out progressing.", now
+            )
+            conditions = with_condition(conditions, late)
+    if failure := _replica_failure(new, sets, now):
+        conditions = with_condition(conditions, failure)
+    else:
+        conditions = [c for c in conditions if c.get("type") != "ReplicaFailure"]
+    status["conditions"] = conditions
+    current = condition(conditions, "Progressing")
+    if (
+        deadline is None
+        or current is None
+        or current.get("reason") in (_REASON_COMPLETE, _REASON_TIMED_OUT)
+        or is_complete(deployment, status)
+    ):
+        return None
+    return seconds_left(current.get("lastUpdateTime"), deadline, now) + 1
+
+
+def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object | None:
+    """The ReplicaFailure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
+    for row in sorted(sorted_by_age(sets), key=lambda row: row.name != new):
+        if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
+            since = time_or_none(found.get("lastTransitionTime")) or now
+            words = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
+            return new_condition("ReplicaFailure", *words, since)
+    return None
+
+
+def timed_out(deployment: Deployment, current: Object | None, now: datetime) -> bool:
+    if current is None or deployment.deadline is None or current.get("reason") == _REASON_COMPLETE:
+        return False
+    return (
+        current.get("reason") == _REASON_TIMED_OUT
+        or seconds_left(current.get("lastUpdateTime"), deployment.deadline, now) <= 0
+    )
+
+
+def pause_conditions(deployment: Deployment, conditions: list[Object], now: datetime) -> list[Object]:
+    """Progressing is Unknown while paused and right after resuming, so that the pause does not count towards the
+    deadline."""
+    if deployment.deadline is None:
+        return conditions
+    current = condition(conditions, "Progressing")
+    if current and current.get("reason") == _REASON_TIMED_OUT:
+        return conditions
+    noted = bool(current and current.get("reason") == "DeploymentPaused")
+    paused = bool((deployment.spec or {}).get("paused"))
+    if paused and not noted:
+        words = ("DeploymentPaused", "Deployment is paused")
+    elif not paused and noted:
+        words = ("DeploymentResumed", "Deployment is resumed")
+    else:
+        return conditions
+    return with_condition(conditions, new_condition("Progressing", "Unknown", *words, now))

@@ -1,0 +1,393 @@
+"""Counts the pods of a Job. Each pod is counted exactly once, whatever fails in between.
+
+A pod has a finalizer until it has been counted. A plan first writes the pod's uid into
+`status.uncountedTerminatedPods`, then removes the finalizer, then replaces the uid by an incremented number:
+
+    pod ended, tracked --> uid in the status --> finalizer gone --> succeeded or failed + 1, uid gone
+                                ^                     |
+                                '- interrupted here: the next reconcile continues from what is written
+
+For an indexed Job, a success is recorded by its index and needs no uid. Source: kubernetes
+`pkg/controller/job/job_controller.go`, trackJobStatusAndRemoveFinalizers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import cached_property
+from typing import Any, Final, Literal
+
+from knarr.client.protocol import Object
+from knarr.client.resources import JOBS, PODS
+from knarr.controllers.runtime.declare import Lens
+from knarr.controllers.runtime.plan import Event, Write, reference
+from knarr.controllers.workloads._job import backoff, indexes, policy
+from knarr.controllers.workloads._job.indexes import Intervals
+from knarr.controllers.workloads._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, index_failure_counts
+from knarr.kits.text.timestamps import format_time
+
+# How many pods one plan counts; meanwhile their uids are in the status. For a large Job it is more, so that the number
+# of reconciles stays small: 5,000 of 100,000, which takes 200 kB.
+_BATCH_SIZE: Final = 500
+_ROUNDS: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class FinishCondition:
+    """Why a Job ends. The interim condition is set at once, and the final one when no pod is left."""
+
+    succeeded: bool
+    reason: str
+    message: str
+
+    @property
+    def interim(self) -> str:
+        return "SuccessCriteriaMet" if self.succeeded else "FailureTarget"
+
+    @property
+    def final(self) -> str:
+        return "Complete" if self.succeeded else "Failed"
+
+
+@dataclass(frozen=True, slots=True)
+class PodCounts:
+    """The counts of pods in a status."""
+
+    active: int
+    ready: int
+    terminating: int
+
+
+@dataclass
+class JobState:
+    """A Job with its pods, as one reconcile sees them."""
+
+    job: Job
+    pods: list[Pod]
+    details: Lens[PodDetail]
+    outcomes: Lens[Outcome]
+    now: datetime
+    _verdicts: dict[str, policy.Verdict] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.spec: Object = self.job.spec or {}
+        self.status: Object = self.job.status or {}
+        self.indexed = self.spec.get("completionMode") == "Indexed"
+        self.completions: int | None = self.spec.get("completions")
+        self.index_limit: int | None = self.spec.get("backoffLimitPerIndex")
+        #: A pod that is being deleted is not replaced, nor counted, before it has ended.
+        self.waits_for_termination = self.spec.get("podReplacementPolicy") == "Failed" or bool(
+            self.spec.get("podFailurePolicy")
+        )
+        uncounted = self.status.get("uncountedTerminatedPods") or {}
+        self.uncounted_successes: list[str] = uncounted.get("succeeded") or []
+        self.uncounted_failures: list[str] = uncounted.get("failed") or []
+        #: These pods keep the outcome recorded in the status, even if their phase changes.
+        self.uncounted = {*self.uncounted_successes, *self.uncounted_failures}
+        self.active = [pod for pod in self.pods if pod.active]
+
+    def detail(self, pod: Pod) -> PodDetail:
+        """The pod's detail row. It always exists, because all views of pods show the same state."""
+        found = self.details.get(pod.namespace, pod.name)
+        assert found is not None
+        return found
+
+    def outcome(self, pod: Pod) -> Outcome:
+        found = self.outcomes.get(pod.namespace, pod.name)
+        assert found is not None
+        return found
+
+    def ended_at(self, pod: Pod) -> datetime:
+        return backoff.ended_at(self.detail(pod), self.outcome(pod))
+
+    def index_failures(self, pod: Pod) -> tuple[int, int]:
+        return index_failure_counts(self.detail(pod))
+
+    def failed(self, pod: Pod) -> bool:
+        """Whether the pod counts as failed. A deleted pod may never reach the phase Failed."""
+        return pod.phase == "Failed" or (not self.waits_for_termination and pod.terminating)
+
+    def has_outcome(self, pod: Pod) -> bool:
+        return (pod.phase == "Succeeded" or self.failed(pod)) and self.valid(pod)
+
+    def verdict(self, pod: Pod) -> policy.Verdict:
+        known = self._verdicts.get(pod.uid)
+        if known is None:
+            rules = self.spec.get("podFailurePolicy")
+            known = policy.match_failure_policy(rules, self.outcome(pod)) if rules else policy.Verdict()
+            self._verdicts[pod.uid] = known
+        return known
+
+    def valid(self, pod: Pod) -> bool:
+        """Whether the pod's completion index is in range. Always true if the Job is not indexed."""
+        return not self.indexed or 0 <= pod.number < (self.completions or 0)
+
+    @cached_property
+    def new_successes(self) -> list[Pod]:
+        """The succeeded pods that are neither counted nor listed in uncountedTerminatedPods."""
+        known = self.uncounted
+        return [p for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p) and p.uid not in known]
+
+    @cached_property
+    def new_failures(self) -> list[Pod]:
+        known = self.uncounted
+        return [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p) and p.uid not in known]
+
+    @cached_property
+    def failures(self) -> int:
+        """The failed pods that count towards the back-off limit."""
+        new = sum(self.verdict(pod).counted for pod in self.new_failures)
+        return int(self.status.get("failed") or 0) + new + len(self.uncounted_failures)
+
+    @cached_property
+    def succeeded_indexes(self) -> Intervals:
+        """The completed indexes, excluding those already failed: the server rejects an index in both lists."""
+        ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p))
+        return self._merge_indexes("completedIndexes", ended, self._recorded_indexes("failedIndexes"))
+
+    @cached_property
+    def failed_indexes(self) -> Intervals | None:
+        """The failed indexes, or None if failures are not limited per index."""
+        if self.index_limit is None:
+            return None
+        ended = (pod.number for pod in self.pods if self._fails_index(pod))
+        return self._merge_indexes("failedIndexes", ended, self.succeeded_indexes)
+
+    def _recorded_indexes(self, name: str) -> Intervals:
+        return indexes.parse(self.status.get(name) or "", self.completions or 0)
+
+    def _merge_indexes(self, name: str, new: Iterable[int], excluded: Intervals) -> Intervals:
+        return indexes.union(
+            self._recorded_indexes(name), indexes.from_indexes(n for n in new if not indexes.contains(excluded, n))
+        )
+
+    def _fails_index(self, pod: Pod) -> bool:
+        if not (pod.tracked and self.valid(pod) and self.failed(pod)):
+            return False
+        verdict = self.verdict(pod)
+        return verdict.action == "FailIndex" or (
+            verdict.counted and self.index_failures(pod)[0] >= (self.index_limit or 0)
+        )
+
+    @cached_property
+    def successes(self) -> int:
+        if self.indexed:
+            return indexes.total(self.succeeded_indexes)
+        return int(self.status.get("succeeded") or 0) + len(self.new_successes) + len(self.uncounted_successes)
+
+    @cached_property
+    def replaced(self) -> dict[int, Pod]:
+        """If failures are limited per index: the last failed pod of each index without a new pod. It is kept until its
+        successor has taken over its failure count."""
+        if self.index_limit is None:
+            return {}
+        taken = indexes.union(
+            self.succeeded_indexes,
+            self.failed_indexes or [],
+            indexes.from_indexes(p.number for p in self.active if p.number >= 0),
+        )
+        waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p)]
+        waiting = [pod for pod in waiting if not indexes.contains(taken, pod.number)]
+        waiting.sort(key=lambda pod: (sum(self.index_failures(pod)), self.ended_at(pod)))
+        return {pod.number: pod for pod in waiting}
+
+    def seen(self) -> PodCounts:
+        ready = sum(pod.ready == "True" for pod in self.active)
+        return PodCounts(len(self.active), ready, sum(pod.terminating for pod in self.pods))
+
+
+Change = Literal["", "Suspended", "Resumed"]
+
+
+def accounting_writes(
+    count: JobState, numbers: PodCounts, ending: FinishCondition | None, change: Change, group: int
+) -> list[Write]:
+    """The writes that update the status and release ended pods. ending: why the Job should end. change: it was
+    suspended or resumed. group: the first free group."""
+    tally = _tally_ended_pods(count, ending)
+    now = format_time(count.now)
+    start = count.status.get("startTime")
+    # The server requires a finished Job to have a start time, unless `completions` is 0.
+    started = not count.spec.get("suspend") or (ending is not None and count.completions != 0)
+    if change == "Resumed" or (start is None and started):
+        start = now
+    common = _pod_count_fields(numbers) | {
+        "startTime": start,
+        "conditions": _conditions(count, ending, change, now) or None,
+    }
+    first = common | _counter_fields(count, tally)
+    last = common | _counter_fields(count, tally.settled())
+    event = _event(count, change, f"Job {change.lower()}") if change else None
+    done = None
+    if ending is not None and not (tally.more or numbers.terminating):
+        final = _condition(ending.final, "True", ending.reason, ending.message, now)
+        last["conditions"] = _with_condition(common["conditions"] or [], final)
+        if ending.succeeded:
+            last["completionTime"] = now
+            done = _event(count, "Completed", "Job completed")
+        else:
+            done = _event(count, ending.reason, ending.message, "Warning")
+    revision = count.job.revision
+    if not tally.releasing:
+        return _status_patch(count, count.status, last, group, event or done, revision)
+    before = _status_patch(count, count.status, first, group, event, revision)
+    return [
+        *before,
+        *(remove_tracking_finalizer(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.releasing),
+        *_status_patch(count, first, last, group + 2, done, 0 if before else revision),
+    ]
+
+
+def remove_tracking_finalizer(namespace: str, name: str, uid: str, group: int) -> Write:
+    """Remove the finalizer from a pod."""
+    body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [TRACKING]}}
+    return Write(
+        "patch",
+        PODS,
+        namespace,
+        name,
+        body,
+        patch_type="strategic",
+        uid=uid,
+        group=group,
+        missing_ok=True,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Tally:
+    """Counters, and the uids that are about to be counted."""
+
+    succeeded: int
+    failed: int
+    succeeding: list[str]
+    failing: list[str]
+    releasing: list[Pod]
+    more: bool = False  # the next plan has to continue
+
+    def settled(self) -> _Tally:
+        """The counters as they will be once the finalizers are removed."""
+        return replace(
+            self,
+            succeeded=self.succeeded + len(self.succeeding),
+            failed=self.failed + len(self.failing),
+            succeeding=[],
+            failing=[],
+        )
+
+
+def _tally_ended_pods(count: JobState, ending: FinishCondition | None) -> _Tally:
+    """Selects the pods to count now. If the Job fails, running pods count as failed too."""
+    tracked = {pod.uid for pod in count.pods if pod.tracked}
+    succeeding = [uid for uid in count.uncounted_successes if uid in tracked]
+    failing = [uid for uid in count.uncounted_failures if uid in tracked]
+    tally = _Tally(
+        int(count.status.get("succeeded") or 0) + len(count.uncounted_successes) - len(succeeding),
+        int(count.status.get("failed") or 0) + len(count.uncounted_failures) - len(failing),
+        succeeding,
+        failing,
+        # A uid that is added to a counter must lose its finalizer in the same plan, or its pod would count twice.
+        [pod for pod in count.pods if pod.uid in count.uncounted and pod.tracked],
+    )
+    kept = {pod.uid for pod in count.replaced.values()}
+    all_go = ending is not None or count.job.deleted is not None
+    room = max(_BATCH_SIZE, len(count.pods) // _ROUNDS) - len(succeeding) - len(failing)
+    for pod in count.pods:
+        if not pod.tracked or pod.uid in count.uncounted:
+            continue
+        succeeded, failed = pod.phase == "Succeeded", count.failed(pod)
+        if not (all_go or succeeded or (failed and pod.uid not in kept)):
+            continue
+        if room <= 0:
+            return replace(tally, more=True)
+        tally.releasing.append(pod)
+        if not count.valid(pod):
+            continue
+        if succeeded:
+            room -= 1
+            if not count.indexed:
+                succeeding.append(pod.uid)
+        elif (failed or (ending is not None and not ending.succeeded)) and count.verdict(pod).counted:
+            room -= 1
+            failing.append(pod.uid)
+    return tally
+
+
+def _pod_count_fields(numbers: PodCounts) -> Object:
+    return {"active": numbers.active or None, "ready": numbers.ready, "terminating": numbers.terminating}
+
+
+def _counter_fields(count: JobState, tally: _Tally) -> Object:
+    counters: Object = {
+        "succeeded": (count.successes if count.indexed else tally.succeeded) or None,
+        "failed": tally.failed or None,
+        "uncountedTerminatedPods": {"succeeded": tally.succeeding or None, "failed": tally.failing or None},
+    }
+    if count.indexed:
+        counters["completedIndexes"] = indexes.format_intervals(count.succeeded_indexes) or None
+        if count.failed_indexes is not None:
+            counters["failedIndexes"] = indexes.format_intervals(count.failed_indexes)
+    return counters
+
+
+def _conditions(count: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
+    conditions: list[Object] = count.status.get("conditions") or []
+    if ending is not None and not count.job.is_true(ending.interim):
+        conditions = _with_condition(conditions, _condition(ending.interim, "True", ending.reason, ending.message, now))
+    if change:
+        status = "True" if change == "Suspended" else "False"
+        conditions = _with_condition(
+            conditions, _condition("Suspended", status, f"Job{change}", f"Job {change.lower()}", now)
+        )
+    return conditions
+
+
+def _condition(kind: str, status: str, reason: str, message: str, now: str) -> Object:
+    times = {"lastProbeTime": now, "lastTransitionTime": now}
+    return {"type": kind, "status": status, **times, "reason": reason, "message": message}
+
+
+def _with_condition(conditions: list[Object], new: Object) -> list[Object]:
+    """Replace the condition of the same type, or add it at the end."""
+    kinds = [each["type"] for each in conditions]
+    if new["type"] not in kinds:
+        return [*conditions, new]
+    place = kinds.index(new["type"])
+    return [*conditions[:place], new, *conditions[place + 1 :]]
+
+
+def _event(count: JobState, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
+    job = count.job
+    return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, kind)
+
+
+def _status_patch(
+    count: JobState, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
+) -> list[Write]:
+    """A patch with the differences, if there are any."""
+
+    def plain(value: Any) -> Any:
+        return {k: v for k, v in value.items() if v} if isinstance(value, dict) else value
+
+    changed = {key: value for key, value in after.items() if plain(before.get(key)) != plain(value)}
+    if not changed:
+        return []
+    if "uncountedTerminatedPods" not in before:
+        changed["uncountedTerminatedPods"] = after["uncountedTerminatedPods"]
+    job, body = count.job, {"status": changed}
+    return [
+        Write(
+            "patch",
+            JOBS,
+            job.namespace,
+            job.name,
+            body,
+            "status",
+            uid=job.uid,
+            revision=revision,
+            group=group,
+            on_success=event,
+        )
+    ]

@@ -1,0 +1,235 @@
+"""The claims of a StatefulSet's pods. They are created from its claim templates, and kept or deleted according to
+its retention policy.
+
+A claim survives its pod, and the next pod with the same ordinal uses it again. If a claim is to be deleted with the
+set, or with a pod that is scaled down, it gets that as its owner, and the garbage collector deletes it. Source:
+kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}.go`.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
+from knarr.codec import json_dumps
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import PLAN_BYTES_MAX
+from knarr.controllers.runtime.declare import Outdated, Question, Views
+from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.runtime.plan import Event, Write, reference
+from knarr.controllers.workloads._statefulset.pods import Member, StatefulSet, ordinal_of
+
+TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
+_WRITE_BYTES: Final = 1024  # what a new claim costs beyond its template: names, owner and Events
+_CONFLICT: Final = (  # as Kubernetes spells it
+    "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, "
+    "the retention policy is ignored for this claim"
+)
+
+
+class Claim(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+
+
+def _claim_name(template: dict[str, Any], member: Member) -> str:
+    return f"{template['metadata']['name']}-{member.name}"
+
+
+def _existing_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
+    rows = (views[Claim].get(found.namespace, _claim_name(template, member)) for template in found.claims)
+    return [row for row in rows if row is not None]
+
+
+def bytes_per_pod(found: StatefulSet) -> int:
+    """The size of one pod's claims, including the selector's labels that each of them gets."""
+    return len(json_dumps(found.claims)) + len(found.claims) * (len(json_dumps(found.selector)) + _WRITE_BYTES)
+
+
+def limit_warning(found: StatefulSet) -> Event | None:
+    """A warning for a set whose claims would take too much of the controllers' time or memory."""
+    if len(found.claims) <= TEMPLATES_MAX and bytes_per_pod(found) <= PLAN_BYTES_MAX:
+        return None
+    limits = f"at most {TEMPLATES_MAX} claims, whose objects have {PLAN_BYTES_MAX >> 20} MiB in all"
+    text = f"the StatefulSet is not reconciled: volumeClaimTemplates may give a pod {limits}"
+    return Event(reference(STATEFUL_SETS, found.namespace, found.name, found.uid), "TooManyClaims", text, "Warning")
+
+
+def create_missing(views: Views, found: StatefulSet, member: Member, group: int) -> list[Write]:
+    """Creates the missing claims of a pod."""
+    writes = []
+    regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
+    for template in found.claims:
+        name = _claim_name(template, member)
+        if views[Claim].get(found.namespace, name) is not None:
+            continue
+        given = template["metadata"]
+        metadata: Object = {field: given[field] for field in ("annotations", "finalizers") if given.get(field)}
+        metadata["name"] = name
+        metadata["labels"] = {**(given.get("labels") or {}), **((found.selector or {}).get("matchLabels") or {})}
+        owners = list(given.get("ownerReferences") or ())
+        if _policy_deletes(found, "whenDeleted") and not any(owner.get("controller") for owner in owners):
+            owners.append(found.reference())
+        if owners:
+            metadata["ownerReferences"] = owners
+        body = {
+            "apiVersion": "v1",
+            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
+            "metadata": metadata,
+            "spec": template["spec"],
+        }
+        of = f"Pod {member.name} in StatefulSet {found.name}"
+        made = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
+        failed = Event(regarding, "FailedCreate", f"create Claim {name} for {of} failed error: {{error}}", "Warning")
+        writes.append(
+            Write(
+                "create",
+                PERSISTENT_VOLUME_CLAIMS,
+                found.namespace,
+                body=body,
+                group=group,
+                exists_ok=True,
+                on_success=made,
+                on_failure=failed,
+            )
+        )
+    return writes
+
+
+def all_exist(views: Views, found: StatefulSet, member: Member) -> bool:
+    return len(_existing_claims(views, found, member)) == len(found.claims)
+
+
+def find_terminating(views: Views, found: StatefulSet, member: Member) -> Claim | None:
+    """A claim that a new pod must not use, because its data would be lost: it is being deleted, or the garbage
+    collector is about to delete it."""
+    claims = _existing_claims(views, found, member)
+    return next((claim for claim in claims if claim.deleted or _has_former_owner(found, member, claim)), None)
+
+
+def apply_retention(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+    """Sets the owners with which the claims of a pod are deleted. beyond: the pod is being scaled down. A claim with
+    another controller gets no second one."""
+    if beyond and _policy_deletes(found, "whenScaled"):
+        ours = [controller_reference(PODS, member.name, member.pod.uid)] if member.pod else []
+    else:
+        ours = [found.reference()] if _policy_deletes(found, "whenDeleted") else []
+    writes = []
+    for claim in _managed_claims(views, found, member):
+        others = _other_owners(found, member, claim)
+        controlled = any(owner.get("controller") for owner in others)
+        writes += _set_owners(claim, others if controlled else others + ours, group)
+    return writes
+
+
+def remove_stale_owners(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+    """Removes the owners that the policy does not allow any more, and adds none."""
+    forbidden = set() if _policy_deletes(found, "whenDeleted") else {found.uid}
+    if member.pod and not (beyond and _policy_deletes(found, "whenScaled")):
+        forbidden.add(member.pod.uid)
+    writes = []
+    for claim in _managed_claims(views, found, member):
+        writes += _set_owners(claim, [owner for owner in claim.owners or () if owner["uid"] not in forbidden], group)
+    return writes
+
+
+def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
+    """The ordinals whose claims would be deleted with the set, although its policy now retains them. Their pods, which
+    may have been scaled down long ago, are not looked up."""
+    if _policy_deletes(found, "whenDeleted"):
+        return []
+    prefixes = [f"{template['metadata']['name']}-" for template in found.claims]
+    ordinals = {
+        ordinal
+        for claim in in_same_namespace(found, views[Claim].controlled_by(found.uid))
+        for prefix in prefixes
+        if claim.name.startswith(prefix) and (ordinal := ordinal_of(found, claim.name[len(prefix) :])) is not None
+    }
+    return [Member(ordinal, f"{found.name}-{ordinal}", None, "") for ordinal in sorted(ordinals)]
+
+
+def conflict_warnings(views: Views, found: StatefulSet, member: Member) -> list[Event]:
+    """A warning for each claim to which a policy Delete cannot be applied."""
+    if not _policy_deletes(found, "whenDeleted") and not _policy_deletes(found, "whenScaled"):
+        return []
+    regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
+    return [
+        Event(regarding, "ConflictingController", _CONFLICT.format(claim.name), "Warning")
+        for claim in _existing_claims(views, found, member)
+        if _has_former_owner(found, member, claim)
+        or any(owner.get("controller") for owner in _other_owners(found, member, claim))
+    ]
+
+
+def deleted_with_pods(found: StatefulSet) -> bool:
+    return bool(found.claims) and _policy_deletes(found, "whenScaled")
+
+
+def confirm_unchanged(views: Views, found: StatefulSet) -> None:
+    """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
+    or a deletion that orphans the claims, and their data cannot be brought back."""
+    confirm_adoptable(views, STATEFUL_SETS, found, [found])
+    (live,) = views.ask(Question(STATEFUL_SETS.path(found.namespace, found.name)))
+    if isinstance(live, ApiError) or live["metadata"].get("generation") != found.generation:
+        raise Outdated
+
+
+def _policy_deletes(found: StatefulSet, when: str) -> bool:
+    """Whether the retention policy `when` (whenDeleted or whenScaled) is Delete."""
+    return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
+
+
+def _current_owner_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
+    """The uid of the set or the pod, if the reference has its kind and name; "" for a pod that does not exist."""
+    named = (owner.get("apiVersion"), owner.get("kind"), owner.get("name"))
+    if named == (STATEFUL_SETS.api_version, STATEFUL_SETS.kind, found.name):
+        return found.uid
+    if named == (PODS.api_version, PODS.kind, member.name):
+        return member.pod.uid if member.pod else ""
+    return None
+
+
+def _other_owners(found: StatefulSet, member: Member, claim: Claim) -> list[Object]:
+    return [owner for owner in claim.owners or () if _current_owner_uid(found, member, owner) is None]
+
+
+def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
+    """Whether it belongs to an earlier set or pod with the same name."""
+    return any(_current_owner_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
+
+
+def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
+    """The claims whose owners may be changed. Those with a former owner are left to the garbage collector."""
+    return [claim for claim in _existing_claims(views, found, member) if not _has_former_owner(found, member, claim)]
+
+
+def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:
+    """A patch that sets the claim's owners, or nothing if they already match."""
+
+    def brief(references: list[Object]) -> list[tuple[str, bool]]:
+        return sorted((owner["uid"], bool(owner.get("controller"))) for owner in references)
+
+    if brief(owners) == brief(claim.owners or []):
+        return []
+    kept = {owner["uid"] for owner in owners}
+    gone = [{"$patch": "delete", "uid": owner["uid"]} for owner in claim.owners or () if owner["uid"] not in kept]
+    return [
+        Write(
+            "patch",
+            PERSISTENT_VOLUME_CLAIMS,
+            claim.namespace,
+            claim.name,
+            {"metadata": {"ownerReferences": [*owners, *gone]}},
+            patch_type="strategic",
+            uid=claim.uid,
+            revision=claim.revision,
+            group=group,
+            missing_ok=True,
+        )
+    ]

@@ -1,0 +1,349 @@
+"""DaemonSet: runs a pod on every matching node.
+
+    a matching node without a pod             ->  create a pod that requires this node
+    a node that does not match (any more)     ->  delete its pods
+    pods that have ended, or are too many     ->  delete them; failed ones after a delay that doubles each time
+    otherwise                                 ->  replace pods with an old template (`_daemonset/rollout.py`)
+
+`_daemonset/nodes.py` selects the nodes. Source: kubernetes `pkg/controller/daemon/daemon_controller.go`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._pods import pods_per_plan_max
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
+from knarr.controllers.runtime.wakes import Every, ItsController, Itself, SelectedBy
+from knarr.controllers.workloads import _revisions
+from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
+from knarr.controllers.workloads._daemonset.rollout import Step, allows_surge, is_new, replace
+from knarr.controllers.workloads._revisions import LatestRevision, Revision
+
+_BURST: Final = 250  # pods created, and pods deleted, per reconcile
+_BACKOFF_MIN, _BACKOFF_MAX = 1.0, 900.0  # seconds between deletions of failed pods on one node
+_STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the status, pods after it
+
+
+@dataclass(slots=True)
+class _ReconcileState:
+    """The state of one reconcile."""
+
+    views: Views
+    plan: Plan
+    found: DaemonSet
+    newest: LatestRevision
+    now: datetime
+    nodes: list[Node]
+    pods: dict[str, list[Pod]]  # by their node
+    wanted: set[str] = field(default_factory=set)  # nodes that should run a pod
+    staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
+
+    def add_event(self, reason: str, message: str, *, warning: bool) -> None:
+        found = self.found
+        regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
+        self.plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
+
+    def requeue(self, seconds: float) -> None:
+        earlier = self.plan.requeue_after
+        self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `namespace/name` of a DaemonSet."""
+    plan = Plan()
+    found = views[DaemonSet].get(*split(key))
+    if found is None or found.deleted is not None:
+        # While it is being deleted, its revisions are deleted too, in any order, so no decisions are possible.
+        views.memory.pop(key, None)
+        return plan
+    revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
+    newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
+    pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
+    work = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
+    choice = NodeFilter(found)
+    for node in work.nodes:
+        wanted, stays = choice.wants(node)
+        if wanted:
+            work.wanted.add(node.name)
+        if stays:
+            work.staying.add(node.name)
+    refusals: Counter[str] = views.memory.get(key) or Counter()
+    step = _sync_nodes(work)
+    if found.rolling is not None and not step.delete and not step.create:
+        step = replace(found, work.pods, work.wanted, newest.hash, now, refusals)
+    step.create.sort(key=refusals.__getitem__)
+    _count_refusals(work, key, step, refusals)
+    _write_status(work)
+    _plan_pod_writes(work, step)
+    _prune_history(work, revisions, pods)
+    return plan
+
+
+def _count_refusals(work: _ReconcileState, key: str, step: Step, refusals: Counter[str]) -> None:
+    """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
+    rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
+    nodes = [*step.create, *(pod.target for pod in step.delete)]
+    if not nodes:
+        work.views.memory.pop(key, None)
+        return
+
+    def failed(error: str) -> list[Write]:
+        counts = refusals + Counter([*nodes, nodes[0]])
+        work.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & work.staying})
+        return []
+
+    work.plan.failed = failed
+
+
+def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> list[Pod]:
+    """Relabel the pods of duplicate revisions with the newest hash, then delete the duplicates. Returns all pods."""
+    hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
+    plan.writes += (_revisions.delete(row, _FIRST) for row in newest.duplicates)
+    labels = {REVISION: newest.hash}
+    merged = []
+    for pod in pods:
+        if pod.labels and pod.labels.get(REVISION) in hashes:
+            body = {"metadata": {"labels": labels}}
+            plan.writes.append(Write("patch", PODS, pod.namespace, pod.name, body, uid=pod.uid, missing_ok=True))
+            merged.append(pod._replace(labels=pod.labels | labels))
+        else:
+            merged.append(pod)
+    return merged
+
+
+def _prune_history(work: _ReconcileState, revisions: list[Revision], pods: list[Pod]) -> None:
+    """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
+    current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
+    past = [row for row in revisions if row.name not in current]
+    hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
+    used = {row.name for row in past if row.hash(REVISION) in hashes}
+    work.plan.writes += _revisions.prune_history(work.found, past, used, _FIRST)
+
+
+def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
+    """The set's pods. Adopts and releases pods according to the selector."""
+    lens = views[Pod]
+    strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
+    pods = []
+    for pod in in_same_namespace(found, lens.controlled_by(found.uid)):
+        if pod.uid in strays:
+            plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
+        else:
+            pods.append(pod)
+    orphans = (pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None)
+    for pod in confirm_adoptable(views, DAEMON_SETS, found, orphans):
+        owner = controller_reference(DAEMON_SETS, found.name, found.uid)
+        plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
+        pods.append(pod)
+    return pods
+
+
+def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
+    """Group pods by node: bound pods first, then the oldest. Skips ended pods that are being deleted."""
+    on_nodes: dict[str, list[Pod]] = {}
+    for pod in sorted(pods, key=lambda pod: (not pod.node, pod.created or "", pod.name)):
+        if pod.target and not (pod.ended and pod.deleted):
+            on_nodes.setdefault(pod.target, []).append(pod)
+    return on_nodes
+
+
+def _sync_nodes(work: _ReconcileState) -> Step:
+    """Makes sure that each wanted node has one pod, and others none."""
+    step = Step()
+    _expire_backoffs(work)
+    for node in work.nodes:
+        pods = work.pods.get(node.name)
+        if pods is None:
+            if node.name in work.wanted:
+                step.create.append(node.name)
+        elif node.name in work.staying:
+            _delete_surplus(work, node.name, pods, step)
+        else:
+            step.delete += [pod for pod in pods if pod.deleted is None]
+    there = {node.name for node in work.nodes}
+    # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
+    lost = (pod for node, pods in work.pods.items() if node not in there for pod in pods)
+    step.delete += [pod for pod in lost if not pod.node and pod.deleted is None]
+    return step
+
+
+def _delete_surplus(work: _ReconcileState, node: str, pods: list[Pod], step: Step) -> None:
+    """Delete surplus pods on a node whose pod may stay."""
+    found = work.found
+    running: list[Pod] = []
+    for pod in pods:
+        if pod.deleted is not None:
+            continue
+        name = f"daemon pod {pod.namespace}/{pod.name} on node {node}"
+        if pod.phase == "Failed":
+            if _may_delete(work, node):
+                work.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
+                step.delete.append(pod)
+        elif pod.phase == "Succeeded":
+            work.add_event("SucceededDaemonPod", f"Found succeeded {name}, will try to delete it", warning=False)
+            step.delete.append(pod)
+        else:
+            running.append(pod)
+    if not allows_surge(found):
+        step.delete += running[1:]
+        return
+    if not running and node in work.wanted:
+        step.create.append(node)
+    new = [pod for pod in running if is_new(found, pod, work.newest.hash)]
+    old = [pod for pod in running if not is_new(found, pod, work.newest.hash)]
+    step.delete += new[1:] + old[1:]
+    if new and old and (old[0].ready != "True" or new[0].wait(found, work.now) == 0.0):
+        step.delete.append(old[0])
+
+
+def _backoffs(work: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
+    """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
+    pauses: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
+    return pauses
+
+
+def _expire_backoffs(work: _ReconcileState) -> None:
+    pauses = _backoffs(work)
+    for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
+        del pauses[old]
+
+
+def _may_delete(work: _ReconcileState, node: str) -> bool:
+    """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
+    pauses = _backoffs(work)
+    key = (work.found.uid, node, work.found.generation or 0)
+    since, pause = pauses.get(key, (work.now, 0.0))
+    left = pause - (work.now - since).total_seconds()
+    if left > 0:
+        work.requeue(left)
+        return False
+    pauses[key] = work.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
+    return True
+
+
+def _plan_pod_writes(work: _ReconcileState, step: Step) -> None:
+    found = work.found
+    regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
+    made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
+    not_made = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
+    nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
+    for node, batch in zip(nodes, slow_start(len(nodes)), strict=True):
+        body = new_pod(found, work.newest.hash, node)
+        work.plan.writes.append(
+            Write(
+                "create",
+                PODS,
+                found.namespace,
+                body=body,
+                group=_FIRST + batch,
+                on_success=made,
+                on_failure=not_made,
+            )
+        )
+    for pod in step.delete[:_BURST]:
+        work.plan.writes.append(
+            Write(
+                "delete",
+                PODS,
+                pod.namespace,
+                pod.name,
+                uid=pod.uid,
+                group=_FIRST,
+                missing_ok=True,
+                on_success=Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}"),
+                on_failure=Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning"),
+            )
+        )
+    if step.create or step.delete:
+        work.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
+
+
+def _write_status(work: _ReconcileState) -> None:
+    found, before = work.found, work.found.status or {}
+    there = {node.name for node in work.nodes} & work.pods.keys()
+    first = [work.pods[node][0] for node in there & work.wanted]
+    # Check all pods, because a surge update waits for the second pod of a node.
+    waits = {pod.uid: pod.wait(found, work.now) for pods in work.pods.values() for pod in pods}
+    if later := [wait for wait in waits.values() if wait]:
+        work.requeue(min(later) + 0.01)
+    available = sum(waits[pod.uid] == 0.0 for pod in first)
+    status: Object = {
+        "observedGeneration": found.generation or 0,
+        "desiredNumberScheduled": len(work.wanted),
+        "currentNumberScheduled": len(first),
+        "numberMisscheduled": len(there - work.wanted),
+        "numberReady": sum(pod.ready == "True" for pod in first),
+        "updatedNumberScheduled": sum(is_new(found, pod, work.newest.hash) for pod in first),
+        "numberAvailable": available,
+        "numberUnavailable": len(work.wanted) - available,
+        "collisionCount": work.newest.collisions,
+    }
+    if any((before.get(name) or 0) != value for name, value in status.items()):
+        if not status["collisionCount"]:
+            del status["collisionCount"]  # omitted while zero, as in Kubernetes
+        work.plan.writes.append(
+            Write(
+                "patch",
+                DAEMON_SETS,
+                found.namespace,
+                found.name,
+                {"status": status},
+                "status",
+                uid=found.uid,
+                group=_STATUS,
+                missing_ok=True,
+            )
+        )
+
+
+_OWNED_FIELDS: Final = (
+    "metadata.deletionTimestamp",
+    "metadata.labels",
+    "metadata.ownerReferences",
+    "spec.nodeName",
+    "status.phase",
+    "status.conditions[type=Ready].status",
+    "status.conditions[type=Ready].lastTransitionTime",
+)
+
+CONTROLLER = Controller(
+    name="daemonset",
+    account="daemon-set-controller",
+    source="daemonset-controller",
+    watches=(
+        Watch(DAEMON_SETS, DaemonSet, (Itself(),)),
+        *_revisions.watches(DAEMON_SETS, DaemonSet),
+        Watch(NODES, Node, (Every(DaemonSet),)),
+        Watch(
+            PODS,
+            Pod,
+            (
+                ItsController(DAEMON_SETS.kind, fields=_OWNED_FIELDS),
+                SelectedBy(
+                    DaemonSet,
+                    "spec.selector",
+                    orphans=True,
+                    fields=("metadata.labels", "metadata.ownerReferences"),
+                ),
+            ),
+            labels=True,
+        ),
+    ),
+    writes=(
+        Writes(DAEMON_SETS, ("get",)),
+        Writes(PODS, ("create", "delete", "patch")),
+        Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),
+        Writes(DAEMON_SETS, ("patch",), "status", ("status",)),
+    ),
+    reconcile=reconcile,
+    extra_rules=({"apiGroups": ["apps"], "resources": ["daemonsets/finalizers"], "verbs": ["update"]},),
+)

@@ -1,0 +1,452 @@
+"""Deployment: moves its pods from one ReplicaSet to the next when the template changes.
+
+                       paused or a new size?  ---> scale: every active set keeps its share
+    Deployment --+---- Recreate:       old sets to 0, wait for their pods to end, then the new set
+                 +---- RollingUpdate:  the new set up within maxSurge, the old ones down within maxUnavailable
+                 +---- complete:       old sets beyond revisionHistoryLimit are deleted
+
+Each reconcile takes one step. When that changes the status of the sets, the next reconcile follows. The arithmetic
+is in `_deployment/rollout.py`, the conditions are in `_deployment/status.py`. Source: kubernetes
+`pkg/controller/deployment/{deployment_controller,sync,rolling,recreate,progress}.go`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Final
+
+from knarr.client.protocol import Object
+from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
+from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace
+from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
+from knarr.controllers.runtime.objects import (
+    adopt,
+    condition,
+    controller_reference,
+    release,
+    split,
+    stable_hash,
+    with_condition,
+)
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.controllers.workloads._annotations import NUMBER_MAX, parse_number
+from knarr.controllers.workloads._deployment import rollout, status
+from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
+from knarr.controllers.workloads._deployment.template import HASH, template_key
+
+_OLD_PODS_PERIOD: Final = 0.5  # seconds between checks for old pods that are terminating
+_NAME_MAX: Final = 253  # characters in the name of a set
+_CREATE_ERROR: Final = "ReplicaSetCreateError"
+
+
+@dataclass(slots=True)
+class _ReconcileState:
+    """The state of one reconcile."""
+
+    views: Views
+    plan: Plan
+    deployment: Deployment
+    sets: list[ReplicaSet]
+    new: ReplicaSet | None
+    old: list[ReplicaSet]
+    conditions: list[Object]  # the conditions of the new status
+    collisions: int  # status.collisionCount
+    now: datetime
+    waiting: bool = False
+    revision: str = ""  # the new set's, for the Deployment's annotation
+    created: str = ""  # the name of the set that the plan creates
+    amended: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
+
+    def event(self, reason: str, message: str, kind: Any = "Normal") -> Event:
+        owner = self.deployment
+        return Event(reference(DEPLOYMENTS, owner.namespace, owner.name, owner.uid), reason, message, kind)
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """The key is the `namespace/name` of a Deployment."""
+    plan = Plan()
+    deployment = views[Deployment].get(*split(key))
+    if deployment is None:
+        return plan
+    spec, before = deployment.spec or {}, deployment.status or {}
+    selector = spec.get("selector") or {}
+    if not selector.get("matchLabels") and not selector.get("matchExpressions"):
+        message = "This deployment is selecting all pods. A non-empty selector is required."
+        regarding = reference(DEPLOYMENTS, deployment.namespace, deployment.name, deployment.uid)
+        if (before.get("observedGeneration") or 0) < (deployment.generation or 0):
+            plan.events.append(Event(regarding, "SelectingAll", message, "Warning"))
+            seen = {"status": {"observedGeneration": deployment.generation}}
+            plan.writes.append(_status_patch(deployment, seen))
+        return plan
+    sets, adopting = _claim_sets(views, plan, deployment, selector)
+    if adopting:
+        # An orphan may be the new ReplicaSet, so decide nothing else until adoption is done.
+        return plan
+    new = rollout.find_new_replica_set(deployment, sets)
+    old = [row for row in sets if new is None or row.uid != new.uid]
+    work = _ReconcileState(
+        views,
+        plan,
+        deployment,
+        sets,
+        new,
+        old,
+        list(before.get("conditions") or []),
+        int(before.get("collisionCount") or 0),
+        now,
+    )
+    if deployment.deleted is not None:
+        _write_status(work, rolling=False)
+        return plan
+    work.conditions = status.pause_conditions(deployment, work.conditions, now)
+    if spec.get("paused") or _was_resized(work):
+        _ensure_new_replica_set(work, create=False)
+        _resize(work)
+        if spec.get("paused"):
+            _prune_old_sets(work)
+        _write_status(work, rolling=False)
+        plan.writes += _patch_writes(work)
+        return plan
+    steady = _rolling_update(work) if deployment.rolling else _recreate(work)
+    if steady and work.new is not None and status.is_complete(deployment, _new_status(work)):
+        _prune_old_sets(work)
+    _write_status(work, rolling=True)
+    plan.writes += _patch_writes(work)
+    return plan
+
+
+def _claim_sets(
+    views: Views, plan: Plan, deployment: Deployment, selector: dict[str, Any]
+) -> tuple[list[ReplicaSet], bool]:
+    """The deployment's sets, and whether more are being adopted. Releases sets that no longer match the selector."""
+    lens = views[ReplicaSet]
+    strays = in_same_namespace(deployment, views[Identity].strays(deployment.uid, selector))
+    gone = {row.uid for row in strays}
+    sets = [
+        row for row in controlled_rows(views, ReplicaSet, deployment.namespace, deployment.uid) if row.uid not in gone
+    ]
+    adopting = False
+    if deployment.deleted is None:
+        owner = controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)
+        plan.writes += (release(REPLICA_SETS, row.namespace, row.name, row.uid, deployment.uid) for row in strays)
+        orphans = (row for row in lens.orphans(selector, deployment.namespace) if row.deleted is None)
+        for row in confirm_adoptable(views, DEPLOYMENTS, deployment, orphans):
+            plan.writes.append(adopt(REPLICA_SETS, row.namespace, row.name, row.uid, owner))
+            adopting = True
+    return sets, adopting
+
+
+def _was_resized(work: _ReconcileState) -> bool:
+    """Whether the number of replicas has changed since the active sets were sized."""
+    return any(_has_stale_size(work.deployment, row) for row in work.sets)
+
+
+def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:
+    return row.replicas > 0 and row.annotated_size(DESIRED) not in (None, deployment.replicas)
+
+
+def _resize(work: _ReconcileState) -> None:
+    """Fit the sets to the number of replicas, without advancing the rollout."""
+    sizes = rollout.resize(work.deployment, work.new, work.old)
+    if sizes is None:
+        work.plan.report.append("waiting for the status of a set")
+        return
+    for row in work.sets:
+        # A set that keeps its size must record the new number too, or the rollout would never go on.
+        if row.uid in sizes or _has_stale_size(work.deployment, row):
+            _scale(work, row, sizes.get(row.uid, row.replicas))
+
+
+def _ensure_new_replica_set(work: _ReconcileState, *, create: bool) -> bool:
+    """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
+    deployment, new = work.deployment, work.new
+    revision = min(max((parse_number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
+    if new is None:
+        if create:
+            _create_replica_set(work, revision)
+        return False
+    change = rollout.annotations_for(deployment, dict(new.annotations or {}), revision, exists=True)
+    body: Object = {}
+    if change:
+        body["metadata"] = {"annotations": change}
+    min_ready = (deployment.spec or {}).get("minReadySeconds") or 0
+    if (new.min_ready or 0) != min_ready:
+        body["spec"] = {"minReadySeconds": min_ready}
+    if body:
+        _add_patch(work, new, body)
+    work.revision = change.get(REVISION) or new.annotation(REVISION)
+    current = condition(work.conditions, "Progressing")
+    if current is None:
+        _record_progress(work, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
+    elif REVISION not in change and _is_creation_unrecorded(deployment, new, current):
+        _record_creation(work, new.name)
+    return not body
+
+
+def _is_creation_unrecorded(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
+    """Whether the status that follows the creation of the set was left out or refused. Progressing then still
+    describes the last rollout, and this one would have no deadline. The same write carries the revision."""
+    if (deployment.spec or {}).get("paused") or new.annotation(HISTORY):
+        return False
+    noted = parse_number((deployment.annotations or {}).get(REVISION))
+    return progress.get("reason") == _CREATE_ERROR or 0 < noted < parse_number(new.annotation(REVISION))
+
+
+def _record_creation(work: _ReconcileState, name: str) -> None:
+    _record_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
+
+
+def _record_progress(work: _ReconcileState, reason: str, message: str) -> None:
+    if work.deployment.deadline is not None:
+        progress = status.new_condition("Progressing", "True", reason, message, work.now)
+        work.conditions = with_condition(work.conditions, progress)
+
+
+def _create_replica_set(work: _ReconcileState, revision: int) -> None:
+    """Plan the creation of the new ReplicaSet. If its name is taken, raise the collision count to get another."""
+    deployment = work.deployment
+    spec = deployment.spec or {}
+    template = spec.get("template") or {}
+    salt = str(work.collisions) if work.collisions else ""
+    digest = stable_hash(template_key(template), salt)
+    name = f"{deployment.name[: _NAME_MAX - len(digest) - 1].rstrip('.')}-{digest}"
+    if work.views[ReplicaSet].get(deployment.namespace, name) is not None:
+        work.collisions += 1
+        work.plan.report.append(f"{name} already exists with another template")
+        return
+    metadata = dict(template.get("metadata") or {})
+    labels = {**(metadata.get("labels") or {}), HASH: digest}
+    metadata["labels"] = labels
+    selector = dict(spec.get("selector") or {})
+    selector["matchLabels"] = {**(selector.get("matchLabels") or {}), HASH: digest}
+    size = rollout.new_set_size(deployment, 0, sum(row.replicas for row in work.old))
+    annotations = rollout.annotations_for(deployment, {}, revision, exists=False) | rollout.size_annotations(deployment)
+    body: Object = {
+        "apiVersion": REPLICA_SETS.api_version,
+        "kind": REPLICA_SETS.kind,
+        "metadata": {
+            "name": name,
+            "namespace": deployment.namespace,
+            "labels": labels,
+            "annotations": annotations,
+            "ownerReferences": [controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)],
+        },
+        "spec": {
+            "replicas": size,
+            "minReadySeconds": spec.get("minReadySeconds") or 0,
+            "selector": selector,
+            "template": {"metadata": metadata, "spec": template.get("spec") or {}},
+        },
+    }
+    scaled = work.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
+    words = f'Failed to create new replica set "{name}": '
+    refused = work.event(_CREATE_ERROR, words + "{error}", "Warning")
+    work.plan.writes.append(
+        Write("create", REPLICA_SETS, deployment.namespace, body=body, on_success=scaled, on_failure=refused)
+    )
+    work.revision, work.created = str(revision), name
+    kept = work.conditions
+    _record_creation(work, name)
+
+    def failed(error: str) -> list[Write]:
+        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, words + error, work.now)
+        conditions = with_condition(kept, progress)
+        return [] if conditions == kept else [_status_patch(deployment, {"status": {"conditions": conditions}})]
+
+    if deployment.deadline is not None:
+        work.plan.failed = failed
+
+
+def _rolling_update(work: _ReconcileState) -> bool:
+    """One step of a rolling update. Returns whether nothing is left to do."""
+    deployment = work.deployment
+    steady = _ensure_new_replica_set(work, create=True)
+    new = work.new
+    if new is None:
+        return False
+    if new.replicas > deployment.replicas:
+        size = deployment.replicas
+    else:
+        size = rollout.new_set_size(deployment, new.replicas, sum(row.replicas for row in work.sets))
+    if size != new.replicas:
+        _scale(work, new, size)
+        return False
+    shrunk = rollout.scale_down_old_sets(deployment, new, work.old)
+    for row in work.old:
+        if row.uid in shrunk:
+            _scale(work, row, shrunk[row.uid])
+    return steady and not shrunk
+
+
+def _recreate(work: _ReconcileState) -> bool:
+    """One step: no new pod is created before the last old one is gone."""
+    gone = _old_pods_gone(work)
+    steady = _ensure_new_replica_set(work, create=gone)
+    for row in work.old:
+        if row.replicas > 0:
+            _scale(work, row, 0)
+    if work.new is None or not gone:
+        return False
+    if work.new.replicas != work.deployment.replicas:
+        _scale(work, work.new, work.deployment.replicas)
+        return False
+    return steady
+
+
+def _old_pods_gone(work: _ReconcileState) -> bool:
+    """Check both the sets and the pods: a status omits terminating pods, and the view may lack new ones."""
+    if not all(row.empty for row in work.old):
+        return False
+    pods = work.views[Pod]
+    running = sum(
+        pod.phase not in ("Succeeded", "Failed")
+        for row in work.old
+        for pod in in_same_namespace(row, pods.controlled_by(row.uid))
+    )
+    if running:
+        work.plan.report.append(f"waiting for {running} old pods to end")
+        work.waiting = True
+    return not running
+
+
+def _scale(work: _ReconcileState, row: ReplicaSet, size: int) -> None:
+    """Plan a set's size and the annotations that record it."""
+    body: Object = {}
+    wanted = rollout.size_annotations(work.deployment)
+    change = {key: value for key, value in wanted.items() if row.annotation(key) != value}
+    if change:
+        body["metadata"] = {"annotations": change}
+    event = None
+    if size != row.replicas:
+        body["spec"] = {"replicas": size}
+        word = "up" if size > row.replicas else "down"
+        message = f"Scaled {word} replica set {row.name} from {row.replicas} to {size}"
+        event = work.event("ScalingReplicaSet", message)
+    if body:
+        _add_patch(work, row, body, event)
+
+
+def _add_patch(work: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
+    """Add to the single patch that a set gets in this plan."""
+    _, before, earlier = work.amended.get(row.uid, (row, {}, None))
+    merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
+    notes: dict[str, Any] = {}
+    for part in (before, body):
+        notes |= (part.get("metadata") or {}).get("annotations") or {}
+    if notes:
+        merged["metadata"] = {"annotations": notes}
+    work.amended[row.uid] = (row, merged, event or earlier)
+
+
+def _patch_writes(work: _ReconcileState) -> list[Write]:
+    """The ReplicaSet patches. Scale-downs go first, so the total stays within the surge whichever write fails."""
+    return [
+        Write(
+            "patch",
+            REPLICA_SETS,
+            row.namespace,
+            row.name,
+            body,
+            uid=row.uid,
+            revision=row.revision,
+            group=1 if body.get("spec", {}).get("replicas", 0) > row.replicas else 0,
+            on_success=event,
+        )
+        for row, body, event in work.amended.values()
+    ]
+
+
+def _prune_old_sets(work: _ReconcileState) -> None:
+    for row in rollout.sets_to_prune(work.deployment, work.old):
+        if row.uid in work.amended:  # a paused Deployment is scaling it up
+            continue
+        work.plan.writes.append(
+            Write(
+                "delete",
+                REPLICA_SETS,
+                row.namespace,
+                row.name,
+                uid=row.uid,
+                revision=row.revision,
+                propagation="Background",
+                missing_ok=True,
+                group=1,
+            )
+        )
+
+
+def _new_status(work: _ReconcileState) -> Object:
+    return status.calculate(work.deployment, work.new, work.sets, work.conditions, work.now)
+
+
+def _write_status(work: _ReconcileState, *, rolling: bool) -> None:
+    deployment = work.deployment
+    after = _new_status(work)
+    if rolling:
+        new = work.new.name if work.new else work.created
+        work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)
+    if work.waiting:  # poll, because no ReplicaSet changes when the last old pod is gone
+        work.plan.requeue_after = _OLD_PODS_PERIOD
+    before = deployment.status or {}
+    same = (
+        all((before.get(field) or 0) == value for field, value in after.items() if field != "conditions")
+        and (before.get("conditions") or []) == after["conditions"]
+    )
+    if work.collisions != int(before.get("collisionCount") or 0):
+        after["collisionCount"] = work.collisions
+        same = False
+    body: Object = {"status": after}
+    if work.revision and (deployment.annotations or {}).get(REVISION) != work.revision:
+        # Write the annotation with the status, because a write to the object itself would bump the generation.
+        body["metadata"] = {"annotations": {REVISION: work.revision}}
+        same = False
+    if not same:
+        work.plan.writes.append(_status_patch(deployment, body))
+
+
+def _status_patch(deployment: Deployment, body: Object) -> Write:
+    # Check only the uid. The status names its generation, so it stays correct if the spec changes.
+    return Write(
+        "patch",
+        DEPLOYMENTS,
+        deployment.namespace,
+        deployment.name,
+        body,
+        "status",
+        uid=deployment.uid,
+        group=2,
+        missing_ok=True,
+    )
+
+
+CONTROLLER = Controller(
+    name="deployment",
+    account="deployment-controller",
+    watches=(
+        Watch(DEPLOYMENTS, Deployment, (Itself(),)),
+        Watch(
+            REPLICA_SETS,
+            ReplicaSet,
+            (
+                ItsController("Deployment"),
+                SelectedBy(
+                    Deployment, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences")
+                ),
+            ),
+            labels=True,
+        ),
+        Watch(REPLICA_SETS, Identity),
+        Watch(PODS, Pod),
+    ),
+    writes=(
+        Writes(DEPLOYMENTS, ("get",)),
+        Writes(
+            DEPLOYMENTS, ("patch",), "status", ("status", "metadata.annotations['deployment.kubernetes.io/revision']")
+        ),
+        Writes(REPLICA_SETS, ("create", "delete", "patch"), fields=("spec", "metadata.annotations")),
+    ),
+    reconcile=reconcile,
+    extra_rules=({"apiGroups": ["apps"], "resources": ["deployments/finalizers"], "verbs": ["update"]},),
+)
