@@ -21,6 +21,7 @@ from knarr.kits.objects import Object
 from knarr.kits.system import netns
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.dns import ClusterDns
+from knarr.network.elements import BalancingChain, DesiredState, Elements
 from knarr.network.nft import Nft, ServiceTable
 from knarr.network.pod_routes.node_watch import PodRoutes
 from knarr.network.policy import enforcer as enforcement
@@ -338,3 +339,12 @@ async def test_unused_chains_go_without_ending_the_affinity_of_other_namespaces(
     proxy.state.remove_service(("0-goes", "web"))
     await proxy.step(HealthPorts())
     assert "0-goes" not in nft.run("list table ip knarr")
+
+
+async def test_a_small_table_keeps_few_unused_chains(nft: Nft) -> None:
+    """libnftables reads all chains for each transaction, so unused ones make every change dearer."""
+    table, desired = ServiceTable(nft, PODS), DesiredState()
+    for count in range(1, 120):
+        desired.put((), Elements(chains={BalancingChain(count)}))
+        await table.follow(desired)
+    assert nft.run("list table ip knarr").count("chain of_") < 60

@@ -350,7 +350,7 @@ def split_by_port(changes: Difference, size: int) -> list[Difference]:
 
 
 def difference(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wanted: Elements) -> Difference:
-    """The difference between the current and the wanted maps. Unused chains are kept, because they cost nothing."""
+    """The difference between the current and the wanted maps. Unused chains are kept."""
     return Difference.of(compare(current, wanted.maps), wanted.chains - chains, list(wanted.maps))
 
 
@@ -372,6 +372,10 @@ class DesiredState:
         else:
             self._chains.pop(owner, None)
         return self._entries.put(owner, part.maps)
+
+    @property
+    def owner_count(self) -> int:
+        return self._entries.owner_count
 
     def in_use(self) -> tuple[set[Chain], set[str]]:
         """Return the chains and the map names that any owner uses."""

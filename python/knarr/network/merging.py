@@ -60,6 +60,10 @@ class MergedMaps(Generic[Value]):
             return None
         return self._parts[owners[0] if isinstance(owners, list) else owners][name][key]
 
+    @property
+    def owner_count(self) -> int:
+        return len(self._parts)
+
     def has_entries(self, name: str) -> bool:
         return name in self._owners
 

@@ -50,6 +50,8 @@ ELEMENTS_PER_COMMAND = 500
 ELEMENTS_PER_TRANSACTION = 5000
 # Unused chains and sets are deleted after this many names, or characters of rules, have been added.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
+SPARE_NAMES_MIN, OWNERS_PER_SPARE_NAME = 50, 4
+"""A small table keeps fewer unused names: each slows down every transaction, but finding them visits every owner."""
 LOOPBACK_GUARD = """
     chain to_loopback { iifname "lo*" accept; ct direction reply accept; drop; }
     chain loopback {
@@ -199,7 +201,8 @@ class Table(ABC):
     def _apply_changes(self, changes: Difference | None, desired: DesiredState) -> int:
         with LOCK:
             count = self._update(changes, desired.whole)
-            if self._added_names > SPARE_NAMES_MAX or self._added_characters > SPARE_CHARACTERS_MAX:
+            spare_names = min(SPARE_NAMES_MIN + desired.owner_count // OWNERS_PER_SPARE_NAME, SPARE_NAMES_MAX)
+            if self._added_names > spare_names or self._added_characters > SPARE_CHARACTERS_MAX:
                 self._delete_unused(*desired.in_use())
                 release_memory()
             elif count > ELEMENTS_PER_COMMAND:
