@@ -15,6 +15,7 @@ from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, supervise
 from knarr.network import bridge, dns, firewall, nft
 from knarr.network.attachments import LocalPod, LocalPods
+from knarr.network.connection_shares import ConnectionShares
 from knarr.network.host_ports import HostPorts
 from knarr.network.linux import kernel
 from knarr.network.linux.listeners import Socket
@@ -90,6 +91,7 @@ class NodeNetwork:
         )
         self._service_routes = ServiceRoutes(client, record, own_node)
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
+        self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)
@@ -127,6 +129,7 @@ class NodeNetwork:
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
             start("service-proxy", self._run_proxy)
             start("network-policies", self._enforcer.run)
+            start("connection-shares", self._connections.run, critical=False)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
                 start("service-routes", self._service_routes.run, critical=False)
@@ -141,6 +144,7 @@ class NodeNetwork:
         """Wait until the policies for the pod's sandbox are enforced. new: the pod has had no container yet. Raises
         NetworkError."""
         self._update_dns_clients()
+        self._connections.changed.set()
         await self._enforcer.secure_pod(uid, new)
 
     def check_host_ports(self) -> None:

@@ -4,6 +4,7 @@ stops, so that connections survive a restart."""
 from __future__ import annotations
 
 from knarr.network import firewall
+from knarr.network.connection_shares import ConnectionTable
 from knarr.network.dns import DnsTable
 from knarr.network.linux.links import remove_link
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
@@ -15,7 +16,7 @@ def remove_network() -> None:
     """Delete tables, routes and links of this network namespace. Idempotent. Raises OSError, NftError."""
     nft = Nft()
     try:
-        for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable):
+        for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable, ConnectionTable):
             nft.remove(f"{table.family} {table.name}")
     finally:
         nft.close()

@@ -30,6 +30,11 @@ REJECTED_SECONDS_MAX = 10.0
 Record = Callable[[Event], None]
 
 
+def pod_warning(pod: Object, reason: str, message: str) -> Event:
+    names = {field: pod["metadata"][field] for field in ("namespace", "name", "uid")}
+    return Event({"apiVersion": "v1", "kind": "Pod", **names}, reason, message, "Warning")
+
+
 class Watch:
     """One watched resource. Its informer keeps its position, so a restarted task goes on where it failed.
 

@@ -1,6 +1,5 @@
-"""Deletes the kernel's records of UDP flows whose endpoint is gone. A TCP connection ends with its endpoint, but a
-UDP flow does not. A client that keeps sending from the same port would be sent to its old endpoint until the record
-is deleted.
+"""Reads the kernel's tracked connections, and deletes UDP flows whose endpoint is gone. A TCP connection ends with its
+endpoint, but a UDP client that keeps sending from the same port would go to its old endpoint for ever.
 
 It uses netlink, in the network namespace of the current thread. Source: kube-proxy 1.34
 (`pkg/proxy/conntrack/cleanup.go`), `linux/netfilter/nfnetlink_conntrack.h`.
@@ -12,6 +11,8 @@ import socket
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
 
 from knarr.network.linux.netlink import ACK, DUMP, NESTED, connect, encode_attribute, parse_attributes, request
 
@@ -19,10 +20,10 @@ Address = tuple[str, int]
 Targets = Mapping[Address, Collection[Address]]
 """Endpoints by the address and port that clients use; "" is any address of the node."""
 
-UDP = 17
+TCP, UDP = 6, 17
 GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY = 1, 2  # tuples of a flow
-STATUS, SEEN_REPLY, SOURCE_NAT = 3, 0x2, 0x10  # an attribute of a flow, and its bits
+STATUS, SEEN_REPLY, ASSURED, SOURCE_NAT = 3, 0x2, 0x4, 0x10  # an attribute of a flow, and its bits
 IP, PROTO = 1, 2  # parts of a tuple
 SOURCE, DESTINATION = 1, 2  # addresses of IP
 NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
@@ -39,6 +40,27 @@ class Flow:
     original: bytes = b""
     client: str = ""
     stranded: bool = False
+
+
+class Connection(NamedTuple):
+    """A tracked connection of any protocol. With IPv6, both addresses are 0.0.0.0."""
+
+    client: str
+    server: str  # after DNAT
+    is_half_open: bool  # TCP without a completed handshake
+
+
+def sample(count: int) -> list[Connection]:
+    """Read up to `count` connections. They are random, because the kernel lists them by a keyed hash."""
+    found = []
+    with connect() as kernel:
+        for entry in islice(request(kernel, GET, DUMP, family=socket.AF_UNSPEC), count):
+            fields = dict(parse_attributes(entry))
+            tuples = [dict(parse_attributes(fields[each])) for each in (ORIGINAL, REPLY)]
+            client, server = (socket.inet_ntoa(dict(parse_attributes(t[IP])).get(SOURCE, bytes(4))) for t in tuples)
+            is_tcp = dict(parse_attributes(tuples[0][PROTO]))[NUMBER][0] == TCP
+            found.append(Connection(client, server, is_tcp and not int.from_bytes(fields[STATUS]) & ASSURED))
+    return found
 
 
 def is_udp(key: str) -> bool:

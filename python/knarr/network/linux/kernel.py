@@ -25,6 +25,7 @@ BRIDGE_FILTER = "net.bridge.bridge-nf-call-iptables"
 SYSCTLS = {"net.ipv4.ip_forward": "1", BRIDGE_FILTER: "1"}
 HINT = "install kmod and the kernel's modules, run `modprobe br_netfilter`, and check that /proc/sys is writable"
 SYSCTL_DIR = Path("/proc/sys")
+CONNECTION_USAGE = [SYSCTL_DIR / f"net/netfilter/nf_conntrack_{name}" for name in ("count", "max")]
 # The defaults of kube-proxy.
 CONNECTIONS_PER_CPU, CONNECTIONS_MIN = 32768, 131072
 
@@ -50,6 +51,15 @@ def load_module(name: str) -> None:
     done = run("modprobe", name)
     if done.returncode:
         raise OSError(f"`modprobe {name}` failed: {done.stderr.strip()}")
+
+
+def connection_usage() -> tuple[int, int]:
+    """The number of tracked connections and their limit. The limit is 0 if there is none, or no tracking yet."""
+    try:
+        used, size = (int(path.read_bytes()) for path in CONNECTION_USAGE)
+    except FileNotFoundError:
+        return 0, 0
+    return used, size
 
 
 def raise_connection_limit() -> None:

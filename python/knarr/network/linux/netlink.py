@@ -62,9 +62,11 @@ def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Itera
             yield received, message
 
 
-def request(kernel: socket.socket, kind: int, flags: int, payload: bytes = b"") -> Iterator[bytes]:
+def request(
+    kernel: socket.socket, kind: int, flags: int, payload: bytes = b"", family: int = socket.AF_INET
+) -> Iterator[bytes]:
     """Send a netfilter request, and yield the attributes of each response message. Raises OSError."""
-    for _, message in exchange(kernel, kind, flags, FAMILY.pack(socket.AF_INET, 0, 0) + payload):
+    for _, message in exchange(kernel, kind, flags, FAMILY.pack(family, 0, 0) + payload):
         yield message[FAMILY.size :]
 
 

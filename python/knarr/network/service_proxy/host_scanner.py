@@ -7,7 +7,6 @@ import logging
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from knarr.client.events import Event
 from knarr.kits.objects import Object
 from knarr.network.dns import LISTEN_PORTS
 from knarr.network.linux.listeners import Socket, listeners, local_addresses
@@ -15,7 +14,7 @@ from knarr.network.pod_routes.routes import VXLAN_PORT
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT
 from knarr.network.service_proxy.port_owners import Host, Port
 from knarr.network.values import CANONICAL_IPV4
-from knarr.network.watches import REASON, Record
+from knarr.network.watches import REASON, Record, pod_warning
 
 log = logging.getLogger("knarr.network")
 
@@ -74,7 +73,5 @@ class HostScanner:
         """Record an Event for each pod with a new hostPort conflict. `problems` has all current conflicts."""
         pods = {self._pods[port]["metadata"]["uid"]: port for port in problems}
         for uid in pods.keys() - self._reported:
-            meta = self._pods[pods[uid]]["metadata"]
-            pod = {"apiVersion": "v1", "kind": "Pod", "namespace": meta["namespace"], "name": meta["name"], "uid": uid}
-            record(Event(pod, REASON, problems[pods[uid]], "Warning"))
+            record(pod_warning(self._pods[pods[uid]], REASON, problems[pods[uid]]))
         self._reported = set(pods)
