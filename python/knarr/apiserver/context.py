@@ -1,54 +1,78 @@
-"""The part of a server that the built-in routes may use."""
+"""The parts and settings that the built-in routes get instead of the whole server."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from dataclasses import dataclass
 
 from knarr import _core
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.audit.backend import Backend
 from knarr.apiserver.encryption.manager import EncryptionManager
-from knarr.apiserver.local import Local
+from knarr.apiserver.http import Request, Response, Route, StreamedResponse
+from knarr.apiserver.metrics import server_metrics
+from knarr.apiserver.options import Options
 from knarr.apiserver.quota import SharedQuota
-from knarr.apiserver.usage import UsageCache
+from knarr.apiserver.registry import Registry
+from knarr.apiserver.usage import UsageCache, fetch_metrics
 from knarr.kits.objects import Object
-from knarr.logs.settings import LogSettings
 
 
-class RouteContext(Protocol):
-    """`ApiServer` implements it. `Options` and `HostHooks` describe the settings and callbacks."""
+class RouteContext:
+    """The first argument of a built-in route's handler. `Options` describes the settings."""
 
-    store: _core.Store
-    gateway: _core.Gateway
-    local: Local
-    aggregator: Aggregator
-    quota: SharedQuota
-    usage: UsageCache
-    encryption: EncryptionManager | None
-    scheduler: _core.Scheduler | None
-    audit_backends: list[Backend]
-    store_dir: str | None
-    pki_dir: str | None
-    address: str
-    port: int
-    settings: Mapping[str, Any]
-    shares: Mapping[str, Any]
-    security: Mapping[str, Any]
-    security_fingerprints: Mapping[str, str]
-    logs: LogSettings
-    controllers_in_process: bool
-    hear_of_group: Callable[[Any], None] | None
-    set_log_level: Callable[[str], None]
+    def __init__(
+        self,
+        store: _core.Store,
+        registry: Registry,
+        aggregator: Aggregator,
+        quota: SharedQuota,
+        encryption: EncryptionManager | None,
+        options: Options,
+        version: Mapping[str, str],
+    ) -> None:
+        self.store = store
+        self.registry = registry
+        self.gateway = registry.gateway
+        self.local = registry.local
+        self.aggregator = aggregator
+        self.quota = quota
+        self.encryption = encryption
+        self.usage = UsageCache(lambda node: fetch_metrics(self.pki_dir, node))
+        self.version = version
+        self.store_dir = options.store_dir or None
+        self.pki_dir = options.pki_dir or None
+        self.address = options.address
+        self.settings = options.settings
+        self.shares = options.shares
+        self.logs = options.logs
+        self.security = options.security
+        self.security_fingerprints = options.security_fingerprints
+        self.controllers_in_process = options.controllers_in_process
+        self.host = options.host
+        self.host_metrics = options.host.metrics
+
+        # These exist only in a running server.
+        self.port = 0
+        self.scheduler: _core.Scheduler | None = None
+        self.audit_backends: list[Backend] = []
 
     @property
-    def kinds(self) -> list[Object]: ...
-    @property
-    def generation(self) -> int: ...
-    @property
-    def group(self) -> Object | None: ...
-    def publish(self) -> None: ...
+    def group(self) -> Object | None:
+        return self.host.group() if self.host.group else None
+
+    def refresh_metrics(self) -> None:
+        """Update the metrics that the gateway does not count itself."""
+        text = server_metrics(self.store, self.quota, self.aggregator, self.scheduler, self.version)
+        self.gateway.set_metrics("store", text + self.host_metrics())
 
 
-def is_on_etcd(server: RouteContext) -> bool:
-    return bool(server.shares)
+@dataclass(frozen=True, slots=True)
+class BuiltInRoute(Route):
+    """A route whose handler gets the `RouteContext`. Users' routes get the `ApiServer`."""
+
+    handler: Callable[[RouteContext, Request], Response | StreamedResponse]
+
+
+def is_on_etcd(context: RouteContext) -> bool:
+    return bool(context.shares)

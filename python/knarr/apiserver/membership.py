@@ -20,36 +20,36 @@ def api_addresses(members: Iterable[Object]) -> list[str]:
     return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
 
 
-def ready_members(server: RouteContext, members: list[Object]) -> list[Object]:
+def ready_members(context: RouteContext, members: list[Object]) -> list[Object]:
     """The members that are ready and belong to this server's group."""
-    own = server.store.standing()["member"]
+    own = context.store.standing()["member"]
     others = [each for each in members if each["id"] != own]
-    ca = Path(server.pki_dir or "", "ca.crt").read_bytes() if others else b""
+    ca = Path(context.pki_dir or "", "ca.crt").read_bytes() if others else b""
     answers = _core.ask_masters(ca, api_addresses(others), PROBE_SECONDS_MAX) if others else []
-    cluster, ready = server.store.members()[0], {own}
+    cluster, ready = context.store.members()[0], {own}
     for member, answer in zip(others, answers, strict=True):
         if answer and answer[0] and (answer[1] is None or (answer[1][0][0], answer[1][1]) == (cluster, member["id"])):
             ready.add(member["id"])
     return [each for each in members if each["id"] in ready]
 
 
-def require_majority_without(server: RouteContext, member: Object) -> None:
+def require_majority_without(context: RouteContext, member: Object) -> None:
     """Raises Conflict if the remaining masters would have no majority."""
-    rest = [each for each in server.store.members()[1] if each["voter"] and each["id"] != member["id"]]
-    if is_on_etcd(server) or not member["voter"] or not rest:
+    rest = [each for each in context.store.members()[1] if each["voter"] and each["id"] != member["id"]]
+    if is_on_etcd(context) or not member["voter"] or not rest:
         return
-    up = ready_members(server, rest)
+    up = ready_members(context, rest)
     if 2 * len(up) <= len(rest):
         down = ", ".join(each["name"] for each in rest if each not in up)
         raise Conflict(f"without {member['name']} the masters would have no majority: first start or remove {down}")
 
 
-def replaceable_member(server: RouteContext, name: str) -> Object | None:
+def replaceable_member(context: RouteContext, name: str) -> Object | None:
     """The member that a host with this name would replace, if any. Raises Conflict if that member is healthy."""
-    member = next((each for each in server.store.members()[1] if each["name"] == name), None)
-    if member is None or is_on_etcd(server):
+    member = next((each for each in context.store.members()[1] if each["name"] == name), None)
+    if member is None or is_on_etcd(context):
         return None
-    if ready_members(server, [member]):
+    if ready_members(context, [member]):
         raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")
-    require_majority_without(server, member)
+    require_majority_without(context, member)
     return member

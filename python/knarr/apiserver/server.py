@@ -8,30 +8,30 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import astuple
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from knarr import _core
 from knarr.admission import configured_plugins
 from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
-from knarr.apiserver.context import RouteContext
+from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.crds.definitions import DefinitionController
 from knarr.apiserver.encryption.manager import EncryptionManager, translate_key_errors
 from knarr.apiserver.health import HealthChecks
 from knarr.apiserver.http import Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leader_tasks import LeaderTasks
-from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.apiserver.shares import RouteCpuLimiter, ThreadShares
-from knarr.apiserver.usage import UsageCache, fetch_metrics
+from knarr.apiserver.usage import UsageCache
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
 from knarr.files.scheduler_file import create_with_config
 from knarr.kits import process_metrics
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
+from knarr.logs.settings import LogSettings
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit.backend import Backend
@@ -42,10 +42,25 @@ log = logging.getLogger("knarr.apiserver")
 
 CoreResponse = tuple[int, str, "bytes | _core.ResponseStream", Mapping[str, str]]
 
-# the Kubernetes API level that is served
-LEVEL = "1.34.2"
+LEVEL = "1.34.2"  # The Kubernetes API level that is served.
 _NO_DRY_RUN = ("/knarr/", "/debug/flags/")
 ISSUER = "https://kubernetes.default.svc.cluster.local"
+
+
+T = TypeVar("T")
+
+
+class _ContextAttribute(Generic[T]):
+    """A public attribute of the server that is stored in its `RouteContext`, so that routes see assignments to it."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, server: ApiServer | None, owner: type) -> T:
+        return cast("T", self if server is None else getattr(server._context, self._name))
+
+    def __set__(self, server: ApiServer, value: T) -> None:
+        setattr(server._context, self._name, value)
 
 
 class ApiServer:
@@ -59,6 +74,21 @@ class ApiServer:
     """
 
     check_types = staticmethod(_core.check_types)
+    store_dir = _ContextAttribute[str | None]()
+    pki_dir = _ContextAttribute[str | None]()
+    address = _ContextAttribute[str]()
+    port = _ContextAttribute[int]()
+    settings = _ContextAttribute[Mapping[str, Any]]()
+    shares = _ContextAttribute[Mapping[str, Any]]()
+    logs = _ContextAttribute[LogSettings]()
+    security = _ContextAttribute[Mapping[str, Any]]()
+    security_fingerprints = _ContextAttribute[Mapping[str, str]]()
+    controllers_in_process = _ContextAttribute[bool]()
+    host_metrics = _ContextAttribute[Callable[[], str]]()
+    usage = _ContextAttribute[UsageCache]()
+    encryption = _ContextAttribute[EncryptionManager | None]()
+    scheduler = _ContextAttribute[_core.Scheduler | None]()
+    audit_backends = _ContextAttribute[list["Backend"]]()
 
     def __init__(
         self,
@@ -77,20 +107,6 @@ class ApiServer:
         options = options or Options("", "", "127.0.0.1", 0, service_cidr)
         self.issuer: str = authn.get("issuer", ISSUER)
         self.admission = tuple(admission)
-        self.store_dir = options.store_dir or None
-        self.pki_dir = options.pki_dir or None
-        self.address = options.address
-        self.settings = options.settings
-        self.shares = options.shares
-        self.logs = options.logs
-        self.security = options.security
-        self.security_fingerprints = options.security_fingerprints
-        self.controllers_in_process = options.controllers_in_process
-        self.host_metrics = options.host.metrics
-        self.hear_of_group = options.host.on_peer_group
-        self.set_log_level = options.host.set_log_level
-        self._group = options.host.group
-
         ranges = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
         self._registry = registry = Registry(store, kinds, authn, self.admission, ranges)
         self.store = store
@@ -98,23 +114,18 @@ class ApiServer:
         self.gateway = registry.gateway
         self.local = registry.local
         self.plurals = registry.plurals
-        self.encryption = encryption
         self.quota = SharedQuota(store, self.machinery, self.local)
         self.aggregator = Aggregator(registry)
         self.definitions = DefinitionController(registry, self.aggregator.look)
         self.leading = LeaderTasks(store, registry, self.quota)
-        self.usage = UsageCache(lambda node: fetch_metrics(self.pki_dir, node))
+        version = process_metrics.version(LEVEL)
+        self._context = RouteContext(store, registry, self.aggregator, self.quota, encryption, options, version)
         self.thread_shares = ThreadShares()
-        self._route_time = RouteCpuLimiter()
+        self._cpu_limiter = RouteCpuLimiter()
         self._health = HealthChecks(self.gateway)
         self._streams_lock = threading.Lock()
         self._reload_lock = threading.Lock()
-
-        # These exist only in a running server.
-        self.port = 0
-        self.scheduler: _core.Scheduler | None = None
-        self.audit_backends: list[Backend] = []
-        self._streams: Streams | None = None
+        self._streams: Streams | None = None  # Created for the first streamed response.
 
         for route in cold:
             self.add_route(route)
@@ -131,10 +142,6 @@ class ApiServer:
     @property
     def generation(self) -> int:
         return self._registry.generation
-
-    @property
-    def group(self) -> Object | None:
-        return self._group() if self._group else None
 
     @classmethod
     def open(cls, options: Options) -> ApiServer:
@@ -257,9 +264,8 @@ class ApiServer:
         _core.advance(self.machinery, seconds)
 
     def publish(self) -> None:
-        """Update the metrics that the gateway does not count itself. The route /metrics calls this at each request."""
-        text = server_metrics(self.store, self.quota, self.aggregator, self.scheduler, process_metrics.version(LEVEL))
-        self.gateway.set_metrics("store", text + self.host_metrics())
+        """Update the metrics that the gateway does not count itself, as each request for /metrics does."""
+        self._context.refresh_metrics()
 
     def set_documents(self, ca: bytes) -> None:
         """Publish the static documents: the version, the CA, and the public keys of tokens."""
@@ -309,8 +315,7 @@ class ApiServer:
     def handler_of(self, route: Route) -> Callable[[Any], CoreResponse]:
         """A route in the form that the core calls. A StatusError becomes its Status; the core reports all other
         exceptions."""
-
-        context: RouteContext = self
+        context = self._context if isinstance(route, BuiltInRoute) else self
 
         def handle(incoming: Any) -> CoreResponse:
             request = Request(
@@ -326,7 +331,7 @@ class ApiServer:
             try:
                 if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith(_NO_DRY_RUN):
                     raise StatusError.bad_request("dryRun is not supported")
-                with self._route_time.turn(request.user):
+                with self._cpu_limiter.turn(request.user):
                     answer = route.handler(context, request)
                 if isinstance(answer, StreamedResponse):
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}

@@ -11,7 +11,9 @@ from contextlib import ExitStack
 import pytest
 from knarr.apiserver import ApiServer, routes
 from knarr.apiserver.aggregation import Aggregator
+from knarr.apiserver.context import BuiltInRoute
 from knarr.apiserver.http import Request, Response, Route, User
+from knarr.apiserver.options import HostHooks
 
 from tests.support.composed import configure, options_of
 from tests.support.polling import eventually
@@ -94,7 +96,7 @@ def test_the_routes_of_knarr_take_a_timeout(server: ApiServer, path: str) -> Non
 )
 def test_only_an_administrator_sets_the_log_level(server, monkeypatch, user, body, code, levels) -> None:
     applied: list[str] = []
-    monkeypatch.setattr(server, "set_log_level", applied.append)
+    monkeypatch.setattr(server._context, "host", HostHooks(set_log_level=applied.append))
     assert server.gateway.call(user, "PUT", "/debug/flags/v", body=body)[0] == code
     assert applied == levels
 
@@ -105,3 +107,14 @@ def test_a_handler_and_an_aggregator_still_get_the_whole_server(server: ApiServe
     aggregator = Aggregator(server)
     aggregator.look(0)
     assert aggregator.snapshot == server.aggregator.snapshot
+
+
+def test_built_in_routes_get_only_the_context(server: ApiServer) -> None:
+    assert {type(route) for route in routes.all_routes()} == {BuiltInRoute}
+    server.add_route(BuiltInRoute("GET", "/part", lambda given, _: Response(200, type(given).__name__.encode())))
+    assert server.gateway.call(ADMIN, "GET", "/part")[2] == b"RouteContext"
+
+
+def test_built_in_routes_see_a_setting_that_is_assigned_to_the_server(server, monkeypatch) -> None:
+    monkeypatch.setattr(server, "security_fingerprints", {"a": "b"})
+    assert server.gateway.call(ADMIN, "GET", "/knarr/v1/security")[2] == b'{"fingerprints":{"a":"b"}}\n'

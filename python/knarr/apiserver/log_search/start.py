@@ -19,15 +19,15 @@ _BYTES_PER_NODE: Final = 1 << 20
 _response = partial(StreamedResponse, "log searches", "application/x-ndjson", keep_alive=b"\n")
 
 
-def start(server: RouteContext, query: LogQuery) -> StreamedResponse:
+def start(context: RouteContext, query: LogQuery) -> StreamedResponse:
     """Start a search in the external store if there is one, otherwise on the nodes. Raises StatusError."""
-    if server.logs.store is not None:
+    if context.logs.store is not None:
         from knarr.apiserver.log_search import victorialogs
 
-        return _response(chunks=victorialogs.search(server.logs.store, query), weight=_WEIGHT_MIN)
-    nodes = NodeList(server.local, query.node)
+        return _response(chunks=victorialogs.search(context.logs.store, query), weight=_WEIGHT_MIN)
+    nodes = NodeList(context.local, query.node)
     if len(nodes.addresses) > NODES_MAX:
         raise StatusError.bad_request(f"a search reaches at most {NODES_MAX} nodes: name a node, or set logs.store")
     weight = max(len(nodes.addresses), _WEIGHT_MIN)
-    search = FanOut(query, nodes, partial(read_node, server.pki_dir), weight * _BYTES_PER_NODE)
+    search = FanOut(query, nodes, partial(read_node, context.pki_dir), weight * _BYTES_PER_NODE)
     return _response(chunks=search.run(), weight=weight)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer
 
 
-def get_audit_backends(server: RouteContext, request: Request) -> Response:
+def get_audit_backends(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/audit"""
-    return answer(request, {"backends": [backend.status() for backend in server.audit_backends]}, protobuf=False)
+    return answer(request, {"backends": [backend.status() for backend in context.audit_backends]}, protobuf=False)
 
 
-ROUTES = [Route("GET", "/knarr/v1/audit", get_audit_backends)]
+ROUTES = [BuiltInRoute("GET", "/knarr/v1/audit", get_audit_backends)]

@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer, wants_table
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer, wants_table
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.values import selector_matches
@@ -24,13 +24,13 @@ _COLUMNS: Final = {
 }
 
 
-def list_statuses(server: RouteContext, request: Request) -> Response:
+def list_statuses(context: RouteContext, request: Request) -> Response:
     """GET /api/v1/componentstatuses"""
     labels, fields = (request.query.get(name, "") for name in ("labelSelector", "fieldSelector"))
     try:
         items = [
             each
-            for name, each in _statuses(server).items()
+            for name, each in _statuses(context).items()
             if selector_matches(labels, None) and selector_matches(fields, {"metadata.name": name})
         ]
     except ValueError as error:
@@ -40,20 +40,20 @@ def list_statuses(server: RouteContext, request: Request) -> Response:
     )
 
 
-def get_status(server: RouteContext, request: Request) -> Response:
+def get_status(context: RouteContext, request: Request) -> Response:
     """GET /api/v1/componentstatuses/{name}"""
-    found = _statuses(server).get(request.params["name"])
+    found = _statuses(context).get(request.params["name"])
     if found is None:
         raise StatusError.not_found("", "componentstatus", request.params["name"])
     return _respond_with_warning(request, {"kind": "ComponentStatus", "apiVersion": "v1"} | found, [found])
 
 
-def _statuses(server: RouteContext) -> dict[str, Object]:
-    has_controllers = server.controllers_in_process or server.gateway.has_controllers()
+def _statuses(context: RouteContext) -> dict[str, Object]:
+    has_controllers = context.controllers_in_process or context.gateway.has_controllers()
     checks = (
         ("controller-manager", has_controllers, "no controllers are connected to this master"),
-        ("scheduler", server.scheduler is not None, "the scheduler has not started"),
-        ("etcd-0", server.store.standing()["serves"], "the store has no leader, or is catching up"),
+        ("scheduler", context.scheduler is not None, "the scheduler has not started"),
+        ("etcd-0", context.store.standing()["serves"], "the store has no leader, or is catching up"),
     )
     return {
         name: {
@@ -83,4 +83,4 @@ def _to_table(items: list[Object]) -> Object:
     return {"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {}, "columnDefinitions": columns, "rows": rows}
 
 
-ROUTES = [Route("GET", _PATH, list_statuses), Route("GET", f"{_PATH}/{{name}}", get_status)]
+ROUTES = [BuiltInRoute("GET", _PATH, list_statuses), BuiltInRoute("GET", f"{_PATH}/{{name}}", get_status)]

@@ -6,30 +6,26 @@ path of a group or version without kinds returns NotFound, like any other unknow
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from knarr.apiserver import discovery
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    Make = Callable[[discovery.ApiServiceIndex], Object | None]
+BuildDocument = Callable[[list[Object], discovery.ApiServiceIndex], Object | None]
 
 _cache: dict[tuple[int, object, str, str], tuple[bytes, str]] = {}
-# The cached documents: two forms and two versions of a few paths. The cache is cleared when the kinds change.
-DOCUMENTS_MAX = 256
+DOCUMENTS_MAX = 256  # The cache is cleared when it reaches this size.
 
 
-def _cached_response(server: RouteContext, request: Request, form: str, make: Make) -> Response:
-    snapshot = server.aggregator.snapshot
-    key = (id(server), (server.generation, snapshot.generation), request.path, form)
+def _cached_response(context: RouteContext, request: Request, form: str, build: BuildDocument) -> Response:
+    snapshot = context.aggregator.snapshot
+    key = (id(context), (context.registry.generation, snapshot.generation), request.path, form)
     known = _cache.get(key)
     if known is None:
-        document = make(snapshot.registered)
+        document = build(context.registry.kinds, snapshot.registered)
         if document is None:
             raise StatusError("404 page not found", code=404, reason="NotFound")
         body = discovery.encode(document)
@@ -42,57 +38,56 @@ def _cached_response(server: RouteContext, request: Request, form: str, make: Ma
     if form:
         headers |= {"etag": tag, "cache-control": "public"}
         if request.headers.get("if-none-match") == tag:
-            # caches update their headers from a 304; without the right type there, a cached document would be
-            # misinterpreted
+            # Send the content type with a 304 too, because caches update their stored headers from it.
             return Response(304, b"", discovery.AGGREGATED_MEDIA_TYPE.format(version=form), headers)
         return Response(200, body, discovery.AGGREGATED_MEDIA_TYPE.format(version=form), headers)
     return Response(200, body, headers=headers | {"cache-control": "no-cache, private"})
 
 
-def get_api(server: RouteContext, request: Request) -> Response:
+def get_api(context: RouteContext, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
         return _cached_response(
-            server, request, form, lambda _: discovery.aggregated_discovery(server.kinds, True, form)
+            context, request, form, lambda kinds, _: discovery.aggregated_discovery(kinds, True, form)
         )
-    # The address that the client used, because no other is known to work for it.
+    # Report the address that the client used, because no other is known to work for it.
     return Response(
         200, discovery.encode(discovery.api_versions(request.headers.get("host", ""))), headers={"vary": "Accept"}
     )
 
 
-def get_apis(server: RouteContext, request: Request) -> Response:
+def get_apis(context: RouteContext, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
         return _cached_response(
-            server, request, form, lambda more: discovery.aggregated_discovery(server.kinds, False, form, more)
+            context, request, form, lambda kinds, index: discovery.aggregated_discovery(kinds, False, form, index)
         )
-    return _cached_response(server, request, "", lambda more: discovery.api_group_list(server.kinds, more))
+    return _cached_response(context, request, "", discovery.api_group_list)
 
 
-def get_root(server: RouteContext, request: Request) -> Response:
-    return _cached_response(server, request, "", lambda more: discovery.paths(server.kinds, more))
+def get_root(context: RouteContext, request: Request) -> Response:
+    return _cached_response(context, request, "", discovery.paths)
 
 
-def get_core_resources(server: RouteContext, request: Request) -> Response:
-    return _cached_response(server, request, "", lambda _: discovery.api_resource_list(server.kinds, "", "v1"))
+def get_core_resources(context: RouteContext, request: Request) -> Response:
+    return _cached_response(context, request, "", lambda kinds, _: discovery.api_resource_list(kinds, "", "v1"))
 
 
-def get_group(server: RouteContext, request: Request) -> Response:
+def get_group(context: RouteContext, request: Request) -> Response:
     name = request.params["group"]
-    return _cached_response(server, request, "", lambda more: discovery.api_group(server.kinds, name, more))
+    return _cached_response(context, request, "", lambda kinds, index: discovery.api_group(kinds, name, index))
 
 
-def get_resources(server: RouteContext, request: Request) -> Response:
+def get_resources(context: RouteContext, request: Request) -> Response:
     of = request.params["group"], request.params["version"]
-    return _cached_response(server, request, "", lambda _: discovery.api_resource_list(server.kinds, *of))
+    return _cached_response(context, request, "", lambda kinds, _: discovery.api_resource_list(kinds, *of))
 
 
 ROUTES = [
-    Route("GET", "/", get_root),
-    Route("GET", "/api", get_api),
-    Route("GET", "/api/v1", get_core_resources),
-    Route("GET", "/apis", get_apis),
-    Route("GET", "/apis/{group}", get_group),
-    Route("GET", "/apis/{group}/{version}", get_resources),
+    BuiltInRoute("GET", "/", get_root),
+    BuiltInRoute("GET", "/api", get_api),
+    BuiltInRoute("GET", "/api/v1", get_core_resources),
+    BuiltInRoute("GET", "/apis", get_apis),
+    BuiltInRoute("GET", "/apis/{group}", get_group),
+    BuiltInRoute("GET", "/apis/{group}/{version}", get_resources),
 ]

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer
 from knarr.errors import Conflict, StatusError
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
@@ -20,40 +20,44 @@ PATH = "/knarr/v1/encryption"
 
 
 @contextmanager
-def encryption_manager(server: RouteContext) -> Iterator[EncryptionManager]:
+def encryption_manager(context: RouteContext) -> Iterator[EncryptionManager]:
     """The server's manager, whose errors become StatusError."""
-    if server.encryption is None:
+    if context.encryption is None:
         raise StatusError.unavailable("this server has no directory")
     try:
-        yield server.encryption
+        yield context.encryption
     except KubeFileError as cause:
         raise Conflict(str(cause)) from None
     except OSError as cause:
         raise StatusError.unavailable(str(cause)) from None
 
 
-def status(server: RouteContext, request: Request) -> Response:
+def status(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/encryption"""
-    with encryption_manager(server) as encryption:
+    with encryption_manager(context) as encryption:
         return answer(request, encryption.status(), protobuf=False)
 
 
-def enable(server: RouteContext, request: Request) -> Response:
+def enable(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/enable"""
-    with encryption_manager(server) as encryption:
+    with encryption_manager(context) as encryption:
         return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
 
 
-def rotate(server: RouteContext, request: Request) -> Response:
+def rotate(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/rotate"""
-    with encryption_manager(server) as encryption:
+    with encryption_manager(context) as encryption:
         return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
 
 
-def keys_for_new_master(server: RouteContext) -> Object:
+def keys_for_new_master(context: RouteContext) -> Object:
     """The encryption fields of the response to a joining master."""
-    with encryption_manager(server) as encryption:
+    with encryption_manager(context) as encryption:
         return {"encryptionKeys": encryption.keys_for_new_master()}
 
 
-ROUTES = [Route("GET", PATH, status), Route("POST", f"{PATH}/enable", enable), Route("POST", f"{PATH}/rotate", rotate)]
+ROUTES = [
+    BuiltInRoute("GET", PATH, status),
+    BuiltInRoute("POST", f"{PATH}/enable", enable),
+    BuiltInRoute("POST", f"{PATH}/rotate", rotate),
+]

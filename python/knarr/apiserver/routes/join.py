@@ -23,9 +23,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from knarr import _core
 from knarr.apiserver import hosts, membership
-from knarr.apiserver.context import RouteContext, is_on_etcd
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
+from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits.objects import Object
@@ -44,6 +45,7 @@ KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 ROTATION_FILE = "rotation.state"  # It exists in `pki` once a key has been replaced.
 RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
+NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
@@ -51,112 +53,117 @@ REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
 LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may take the name.
 
 
-def join(server: RouteContext, request: Request) -> Response:
+def join(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/join"""
     body = request.object("knarr.dev/v1", "Join")
     if body.get("settingsOnly"):
-        for_masters = {"security": dict(server.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
-        return answer(request, {"settings": dict(server.settings), **for_masters})
-    name, address = required_string(body, "name"), validate_host_address(server, required_string(body, "address"))
-    check_name(server, name, address)
+        for_masters = {"security": dict(context.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
+        return answer(request, {"settings": dict(context.settings), **for_masters})
+    name, address = required_string(body, "name"), validate_host_address(context, required_string(body, "address"))
+    check_name(context, name, address)
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and requires_raft_ca(server) and not body.get("raftCA"):
+    if member is not None and requires_raft_ca(context.store) and not body.get("raftCA"):
         raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
-    if member is not None and body.get("security", {}) != server.security_fingerprints:
-        keys = ", ".join(server.security_fingerprints) or "none"
+    if member is not None and body.get("security", {}) != context.security_fingerprints:
+        keys = ", ".join(context.security_fingerprints) or "none"
         raise invalid_error(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     require_reachable(address)
-    response: Object = {"settings": dict(server.settings), "masters": master_addresses(server), "group": server.group}
+    response: Object = {
+        "settings": dict(context.settings),
+        "masters": master_addresses(context),
+        "group": context.group,
+    }
     if member is None:
-        public_keys = requested_keys(server, name, address, body)
-        claim_name(server, name, address, may_replace=False)
-        joined = hosts.register_host(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
-        response["certificates"] = sign_certificates(server, name, address, public_keys, joined)
-        response["authorities"] = (pki_dir(server) / "ca.crt").read_text()
+        public_keys = requested_keys(context, name, address, body)
+        claim_name(context, name, address, may_replace=False)
+        joined = hosts.register_host(context.local, name, is_master=False, replaces=get_node(context, name) is not None)
+        response["certificates"] = sign_certificates(context, name, address, public_keys, joined)
+        response["authorities"] = (pki_dir(context) / "ca.crt").read_text()
         return answer(request, response)
-    require_unused_identity(server, name, address)
-    replaced = membership.replaceable_member(server, name) if body.get("replaces") else None
-    # with the CA's key, a master can be any node anyway
-    claim_name(server, name, address, may_replace=True, may_move=replaced is not None)
-    if is_on_etcd(server):
-        response["keys"] = admit_master(server, name, body)
-        response["store"] = server.shares
-        return answer(request, response | keys_for_new_master(server))
+    require_unused_identity(context, name, address)
+    replaced = membership.replaceable_member(context, name) if body.get("replaces") else None
+    # A master may replace a live node: with the CA's key, it could impersonate that node anyway.
+    claim_name(context, name, address, may_replace=True, may_move=replaced is not None)
+    if is_on_etcd(context):
+        response["keys"] = admit_master(context, name, body)
+        response["store"] = context.shares
+        return answer(request, response | keys_for_new_master(context))
     try:
         if replaced is not None:
-            server.store.remove_member(replaced["id"])
-        response["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
+            context.store.remove_member(replaced["id"])
+        response["invitation"] = base64.b64encode(context.store.add_member(name, str(member))).decode()
     except ValueError as cause:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
-    response["keys"] = admit_master(server, name, body)
-    response["raftCARequired"] = requires_raft_ca(server)
-    # Last, because a rotation now waits for this master.
-    return answer(request, response | keys_for_new_master(server))
+    response["keys"] = admit_master(context, name, body)
+    response["raftCARequired"] = requires_raft_ca(context.store)
+    # Read the encryption keys last: from now on, a key rotation waits for this master.
+    return answer(request, response | keys_for_new_master(context))
 
 
-def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str]:
+def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, str]:
     """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
-    folder, files = pki_dir(server), {}
+    folder, files = pki_dir(context), {}
     if body.get("raftCA"):  # the certificates of an older version do not say when it joined
-        joined = hosts.register_host(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
+        joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
         files["joined"] = f"{name}:{joined}"
     # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
 
 
-def requires_raft_ca(server: RouteContext) -> bool:
+def requires_raft_ca(store: _core.Store) -> bool:
     """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
-    return bool(server.store.standing()["level"] >= RAFT_CA_LEVEL)
+    return bool(store.standing()["level"] >= RAFT_CA_LEVEL)
 
 
-def renew(server: RouteContext, request: Request) -> Response:
+def renew(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/certificates"""
     body = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    address = validate_host_address(server, required_string(body, "address"))
-    node = node_of(server, name)
+    address = validate_host_address(context, required_string(body, "address"))
+    node = get_node(context, name)
     if node is None:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
     joined = "".join(request.user.extra.get(hosts.JOIN_TIME_KEY, ())[:1])
-    keys = requested_keys(server, name, address, body)
-    certificates = sign_certificates(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
-    record_address(server, name, address)
+    keys = requested_keys(context, name, address, body)
+    certificates = sign_certificates(context, name, address, keys, int(joined) if joined.isdecimal() else 0)
+    record_address(context, name, address)
     return answer(request, {"certificates": certificates})
 
 
-def leave(server: RouteContext, request: Request) -> Response:
+def leave(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
     body = request.object("knarr.dev/v1", "Departure")
     name = required_string(body, "name")
     if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
-    is_master = CONTROL_PLANE in (node_of(server, name) or {}).get("metadata", {}).get("labels", {})
-    for group, version, plural, namespace in (
-        ("", "v1", "nodes", ""),
-        ("coordination.k8s.io", "v1", "leases", "kube-node-lease"),
-    ):
-        try:
-            server.local.request("delete", group, version, plural, namespace, name)
-        except StatusError as error:
-            if error.code != 404:
-                raise
+    is_master = CONTROL_PLANE in (get_node(context, name) or {}).get("metadata", {}).get("labels", {})
+    with suppress(NotFound):
+        context.local.request("delete", "", "v1", "nodes", "", name)
+    with suppress(NotFound):
+        context.local.request("delete", *NODE_LEASES, name)
     # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
-    stays = [each for each in server.store.members()[1] if not is_on_etcd(server) or is_this_member(server, each)]
-    if len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) and all(each["name"] != name for each in stays):
-        hosts.revoke(server.local, name, is_master)
+    remaining = [
+        each for each in context.store.members()[1] if not is_on_etcd(context) or is_this_member(context, each)
+    ]
+    if (
+        len(name) <= REVOCABLE_LENGTH_MAX
+        and NODE_NAME.fullmatch(name)
+        and all(each["name"] != name for each in remaining)
+    ):
+        hosts.revoke(context.local, name, is_master)
     return answer(request, {"name": name})
 
 
-def is_this_member(server: RouteContext, member: Object) -> bool:
-    return bool(member["id"] == server.store.standing()["member"])
+def is_this_member(context: RouteContext, member: Object) -> bool:
+    return bool(member["id"] == context.store.standing()["member"])
 
 
 def required_string(body: Object, field: str) -> str:
@@ -170,7 +177,7 @@ def invalid_error(message: str) -> StatusError:
     return StatusError(message, code=422, reason="Invalid")
 
 
-def validate_host_address(server: RouteContext, given: str) -> str:
+def validate_host_address(context: RouteContext, given: str) -> str:
     """The address in canonical form. It goes into a serving certificate, so it must not be a name, or the address of a
     Service or pod. Raises StatusError."""
     try:
@@ -180,28 +187,28 @@ def validate_host_address(server: RouteContext, given: str) -> str:
     if address.is_unspecified or address.is_multicast or getattr(address, "ipv4_mapped", None) or "%" in given:
         raise invalid_error(f"{given} is not the address of a host")
     for field in ("service_cidr", "cluster_cidr"):
-        if field in server.settings and address in ipaddress.ip_network(server.settings[field]):
-            raise invalid_error(f"{address} is in the cluster's own range {server.settings[field]}")
-    for added in added_ranges(server.local.request("get", "", "v1", "namespaces", name=NAMESPACE)):
+        if field in context.settings and address in ipaddress.ip_network(context.settings[field]):
+            raise invalid_error(f"{address} is in the cluster's own range {context.settings[field]}")
+    for added in added_ranges(context.local.request("get", "", "v1", "namespaces", name=NAMESPACE)):
         if address in added:
             raise invalid_error(f"{address} is in the cluster's own range {added}")
     return str(address)
 
 
-def check_name(server: RouteContext, name: str, address: str) -> None:
-    """The name goes into a serving certificate, so it must not impersonate anything. Raises StatusError."""
+def check_name(context: RouteContext, name: str, address: str) -> None:
+    """Raises StatusError for an invalid name, or one whose certificate could impersonate a host, Service or pod."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
         raise invalid_error(f"{name!r} is not a node name")
     if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
         raise invalid_error(f"the node name {name} is the address of another host")
-    domain = server.settings.get("cluster_domain", "cluster.local")
+    domain = context.settings.get("cluster_domain", "cluster.local")
     if name.endswith((".svc", f".svc.{domain}", f".pod.{domain}")):
         raise Conflict(f"{name} belongs to a master, a Service or a pod")
 
 
 def require_reachable(address: str) -> None:
-    """Masters connect to the node for logs, exec and port-forward. Nothing listens there yet, but "connection refused"
-    proves that the address is reachable."""
+    """Raises StatusError if this master cannot reach the node's port, which logs and exec need. Nothing listens there
+    yet, so "connection refused" counts as success."""
     try:
         socket.create_connection((address, KUBELET_PORT), PROBE_SECONDS).close()
     except ConnectionRefusedError:
@@ -210,20 +217,20 @@ def require_reachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def requested_keys(server: RouteContext, name: str, address: str, body: Object) -> dict[str, EllipticCurvePublicKey]:
+def requested_keys(context: RouteContext, name: str, address: str, body: Object) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
     from knarr.kits.crypto.certificates import requested_key
 
-    pki_dir(server)
+    pki_dir(context)
     requests = body.get("requests")
-    files = sorted(leaf.file for leaf in node_certificate_specs(name, address))
+    files = sorted(spec.file for spec in node_certificate_specs(name, address))
     if not isinstance(requests, dict) or sorted(requests) != files:
         raise StatusError.bad_request(f"requests must be {', '.join(files)}")
     # Add the members' names and addresses, because this master's certificate contains only its own.
-    members = server.store.members()[1]
+    members = context.store.members()[1]
     addresses = [each["address"].rpartition(":")[0].strip("[]") for each in members]
-    require_unused_identity(server, name, address, [*(each["name"] for each in members), *addresses])
+    require_unused_identity(context, name, address, [*(each["name"] for each in members), *addresses])
     try:
         return {file: requested_key(str(requests[file])) for file in files}
     except ValueError as cause:
@@ -231,7 +238,7 @@ def requested_keys(server: RouteContext, name: str, address: str, body: Object) 
 
 
 def sign_certificates(
-    server: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
+    context: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
 ) -> dict[str, str]:
     """A node's certificates for these keys. Raises StatusError."""
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -239,44 +246,39 @@ def sign_certificates(
 
     from knarr.kits.crypto.certificates import authority_of, pem_of, sign
 
-    folder = pki_dir(server)
+    folder = pki_dir(context)
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise StatusError.internal("the certificate authority's key is not an ECDSA key")
-    authority, leaves = (
-        authority_of((folder / "ca.crt").read_text(), key),
-        node_certificate_specs(name, address, joined),
-    )
-    return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
+    authority = authority_of((folder / "ca.crt").read_text(), key)
+    specs = node_certificate_specs(name, address, joined)
+    return {spec.file: pem_of(sign(spec, keys[spec.file], authority, key)) for spec in specs}
 
 
-def require_unused_identity(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
+def require_unused_identity(context: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
     """Raises StatusError if a certificate for this name and address could impersonate a master or another node.
     `masters` adds reserved names and addresses to those in this server's certificate."""
     from cryptography import x509
 
     from knarr.kits.crypto.certificates import general_names
 
-    serving = x509.load_pem_x509_certificate((pki_dir(server) / "apiserver.crt").read_bytes())
+    serving = x509.load_pem_x509_certificate((pki_dir(context) / "apiserver.crt").read_bytes())
     own = serving.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     taken = general_names(each.lower() for each in (*(str(name.value) for name in own), *masters) if each)
     for each, given in zip(general_names((name, address)), (name, address), strict=True):
         if each in taken:
             raise Conflict(f"{given} belongs to a master")
-    for lease in server.local.list("coordination.k8s.io", "v1", "leases", "kube-node-lease"):
+    for lease in context.local.list(*NODE_LEASES):
         other = lease["metadata"]["name"]
-        if (
-            other != name
-            and lease["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) == address
-            and is_lease_current(lease)
-        ):
+        its_address = lease["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION)
+        if other != name and its_address == address and is_lease_current(lease):
             raise Conflict(f"{address} is the address of node {other}")
 
 
-def pki_dir(server: RouteContext) -> Path:
-    if server.pki_dir is None:
+def pki_dir(context: RouteContext) -> Path:
+    if context.pki_dir is None:
         raise StatusError.unavailable("this server has no certificate authority")
-    return Path(server.pki_dir)
+    return Path(context.pki_dir)
 
 
 def node_certificate_specs(name: str, address: str, joined: int = 0) -> list[Any]:
@@ -291,7 +293,7 @@ def node_certificate_specs(name: str, address: str, joined: int = 0) -> list[Any
     ]
 
 
-def claim_name(server: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
+def claim_name(context: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
     may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
@@ -304,12 +306,12 @@ def claim_name(server: RouteContext, name: str, address: str, may_replace: bool,
         "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {ADDRESS_ANNOTATION: address}},
         "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": f"{now:%FT%T.%fZ}"},
     }
-    found = server.local.get(wanted)
+    found = context.local.get(wanted)
     try:
         if found is None:
-            server.local.create(wanted)
+            context.local.create(wanted)
             return
-        node = node_of(server, name)
+        node = get_node(context, name)
         # The first master never joined, so its Lease has no address.
         holder = found["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) or next(
             iter(internal_addresses(node or {})), ""
@@ -321,7 +323,7 @@ def claim_name(server: RouteContext, name: str, address: str, may_replace: bool,
             raise Conflict(f"node {name} was alive within the last {LEASE_SECONDS} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
         metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
-        server.local.update(found | {"spec": wanted["spec"]})
+        context.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
         if error.code == 409 and "name" in (error.details or {}):  # somebody else has written it since
             raise Conflict(f"another host is joining as {name}") from None
@@ -334,25 +336,28 @@ def is_lease_current(lease: Object) -> bool:
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
 
 
-def record_address(server: RouteContext, name: str, address: str) -> None:
+def record_address(context: RouteContext, name: str, address: str) -> None:
     """Note a node's current address in its Lease, which frees the previous one for other hosts."""
-    lease = ("coordination.k8s.io", "v1", "leases", "kube-node-lease", name)
     patch = {"metadata": {"annotations": {ADDRESS_ANNOTATION: address}}}
     with suppress(NotFound):
-        server.local.request("patch", *lease, body=patch, content_type="application/merge-patch+json")
+        context.local.request("patch", *NODE_LEASES, name, body=patch, content_type="application/merge-patch+json")
 
 
-def node_of(server: RouteContext, name: str) -> Object | None:
-    return server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
+def get_node(context: RouteContext, name: str) -> Object | None:
+    return context.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
 
 
 def internal_addresses(node: Object) -> list[str]:
     return [each["address"] for each in node.get("status", {}).get("addresses", []) if each.get("type") == "InternalIP"]
 
 
-def master_addresses(server: RouteContext) -> list[str]:
+def master_addresses(context: RouteContext) -> list[str]:
     """The API address of each master."""
-    return membership.api_addresses(server.store.members()[1]) or [f"{server.address}:{server.port}"]
+    return membership.api_addresses(context.store.members()[1]) or [f"{context.address}:{context.port}"]
 
 
-ROUTES = [Route("POST", JOIN, join), Route("POST", CERTIFICATES, renew), Route("POST", LEAVE, leave)]
+ROUTES = [
+    BuiltInRoute("POST", JOIN, join),
+    BuiltInRoute("POST", CERTIFICATES, renew),
+    BuiltInRoute("POST", LEAVE, leave),
+]

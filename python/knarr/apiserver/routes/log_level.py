@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response
 from knarr.errors import StatusError
 from knarr.kits.log_format import LEVELS
 
 DEBUG_VERBOSITY_MIN = 4
 
 
-def set_level(server: RouteContext, request: Request) -> Response:
+def set_level(context: RouteContext, request: Request) -> Response:
     """The body is the name of a level, or a verbosity of Kubernetes."""
     level = request.body.decode("ascii", "replace").strip()
     if level.isdecimal() and len(level) < 10:
         level = "debug" if int(level) >= DEBUG_VERBOSITY_MIN else "info"
     if level not in LEVELS:
         raise StatusError.bad_request(f"the log level must be a number, or one of {', '.join(LEVELS)}")
-    server.set_log_level(level)
+    context.host.set_log_level(level)
     return Response(200, f"the log level is {level}\n".encode(), "text/plain")
 
 
-ROUTES = [Route("PUT", "/debug/flags/v", set_level)]
+ROUTES = [BuiltInRoute("PUT", "/debug/flags/v", set_level)]

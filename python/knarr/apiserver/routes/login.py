@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer
 
 
-def get_providers(server: RouteContext, request: Request) -> Response:
+def get_providers(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/login"""
-    found = [{"issuer": issuer, "keys": keys, "error": error} for issuer, keys, error in server.gateway.providers()]
+    found = [{"issuer": issuer, "keys": keys, "error": error} for issuer, keys, error in context.gateway.providers()]
     return answer(request, {"providers": found})
 
 
-ROUTES = [Route("GET", "/knarr/v1/login", get_providers)]
+ROUTES = [BuiltInRoute("GET", "/knarr/v1/login", get_providers)]

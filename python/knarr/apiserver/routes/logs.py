@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Reads, Request, Route, StreamedResponse
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Reads, Request, StreamedResponse
 from knarr.errors import StatusError
 from knarr.logs.query import SEARCH_PATH, LogQuery
 
 
-def search(server: RouteContext, request: Request) -> StreamedResponse:
+def search(context: RouteContext, request: Request) -> StreamedResponse:
     """GET /knarr/v1/logs"""
     try:
         query = LogQuery.parse(request.query_pairs)
@@ -16,11 +16,11 @@ def search(server: RouteContext, request: Request) -> StreamedResponse:
         raise StatusError.bad_request(str(error)) from None
     from knarr.apiserver.log_search.start import start  # it loads aiohttp, which most servers never need
 
-    return start(server, query)
+    return start(context, query)
 
 
 _READS = (
     Reads("nodes", "log", name_from="node", when="system"),
     Reads("pods", "log", namespace_from="namespace", name_from="pod"),
 )
-ROUTES = [Route("GET", SEARCH_PATH, search, reads=_READS)]
+ROUTES = [BuiltInRoute("GET", SEARCH_PATH, search, reads=_READS)]

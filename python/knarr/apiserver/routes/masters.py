@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext, is_on_etcd
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
+from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
 from knarr.errors import StatusError
@@ -12,26 +12,26 @@ from knarr.kits.objects import Object
 READERS = {"system:masters", "system:nodes"}
 
 
-def list_masters(server: RouteContext, request: Request) -> Response:
+def list_masters(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/masters: the name and API address of each."""
     if READERS.isdisjoint(request.user.groups):
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
-    found = _masters_with_nodes(server) if is_on_etcd(server) else {}  # etcd lists only the masters that run
-    for member in server.store.members()[1]:
+    found = _masters_with_nodes(context) if is_on_etcd(context) else {}  # etcd lists only the masters that run
+    for member in context.store.members()[1]:
         for address in api_addresses([member]):
             found[member["name"]] = address
     return answer(request, {"masters": [{"name": name, "address": found[name]} for name in sorted(found)]})
 
 
-def _masters_with_nodes(server: RouteContext) -> dict[str, str]:
+def _masters_with_nodes(context: RouteContext) -> dict[str, str]:
     """The addresses of the masters' Nodes, by name. A removed host has no Node."""
     query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
-    nodes: list[Object] = server.local.request("list", "", "v1", "nodes", query=query)["items"]
+    nodes: list[Object] = context.local.request("list", "", "v1", "nodes", query=query)["items"]
     return {
-        node["metadata"]["name"]: f"[{host}]:{server.port}" if ":" in host else f"{host}:{server.port}"
+        node["metadata"]["name"]: f"[{host}]:{context.port}" if ":" in host else f"{host}:{context.port}"
         for node in nodes
         for host in internal_addresses(node)[:1]
     }
 
 
-ROUTES = [Route("GET", "/knarr/v1/masters", list_masters, authorizes=True)]
+ROUTES = [BuiltInRoute("GET", "/knarr/v1/masters", list_masters, authorizes=True)]

@@ -11,8 +11,8 @@ import uuid
 from pathlib import Path
 
 from knarr.apiserver import hosts, membership
-from knarr.apiserver.context import RouteContext, is_on_etcd
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
+from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.routes.join import is_this_member
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
@@ -22,66 +22,63 @@ MEMBERS, SNAPSHOTS = "/knarr/v1/members", "/knarr/v1/snapshots"
 ELECTION_SECONDS_MAX = 20.0
 
 
-def list_members(server: RouteContext, request: Request) -> Response:
+def list_members(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members"""
-    cluster, members = server.store.members()
-    stats = server.store.stats()
-    figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": sum(live_sizes(stats))}
-    found = {"cluster": cluster, "members": members, "standing": server.store.standing(), "etcd": server.store.etcd()}
-    return answer(request, found | figures | {"group": server.group, "quota": server.quota.describe()})
+    cluster, members = context.store.members()
+    stats = context.store.stats()
+    live_bytes = sum(each["live_bytes"] for each in stats.values() if isinstance(each, dict))
+    figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": live_bytes}
+    found = {"cluster": cluster, "members": members, "standing": context.store.standing(), "etcd": context.store.etcd()}
+    return answer(request, found | figures | {"group": context.group, "quota": context.quota.describe()})
 
 
-def announce_group(server: RouteContext, request: Request) -> Response:
+def announce_group(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/group: a master of a later group tells this one to stop."""
-    if "system:masters" not in request.user.groups or server.hear_of_group is None:
+    if "system:masters" not in request.user.groups or context.host.on_peer_group is None:
         raise StatusError.forbidden("", "", "", "only a master can announce its group")
-    server.hear_of_group(request.object("knarr.dev/v1", "Group").get("group"))
+    context.host.on_peer_group(request.object("knarr.dev/v1", "Group").get("group"))
     return answer(request, {})
 
 
-def live_sizes(stats: Object) -> list[int]:
-    return [each["live_bytes"] for each in stats.values() if isinstance(each, dict)]
-
-
-def check_removal(server: RouteContext, request: Request) -> Response:
+def check_removal(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members/{name}/removal: fails if the member cannot be removed now."""
-    return answer(request, require_removable(server, request.params["name"]))
+    return answer(request, require_removable(context, request.params["name"]))
 
 
-def require_removable(server: RouteContext, name: str) -> Object:
+def require_removable(context: RouteContext, name: str) -> Object:
     """The member with this name. Raises StatusError."""
-    found = next((each for each in server.store.members()[1] if each["name"] == name), None)
+    found = next((each for each in context.store.members()[1] if each["name"] == name), None)
     if found is None:
         raise StatusError.not_found("", "members", name)
-    membership.require_majority_without(server, found)
+    membership.require_majority_without(context, found)
     return found
 
 
-def remove(server: RouteContext, request: Request) -> Response:
+def remove_member(context: RouteContext, request: Request) -> Response:
     """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
     name = request.params["name"]
-    found = require_removable(server, name)
-    revokes = "leaving" not in request.query and not is_on_etcd(server)
-    has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
-    if revokes and has_others and is_this_member(server, found):  # Revoke while it can still write.
-        hosts.revoke(server.local, name, is_master=True)
+    found = require_removable(context, name)
+    revokes = "leaving" not in request.query and not is_on_etcd(context)
+    has_others = any(each["voter"] and each["name"] != name for each in context.store.members()[1])
+    if revokes and has_others and is_this_member(context, found):  # Revoke while it can still write.
+        hosts.revoke(context.local, name, is_master=True)
     try:
-        server.store.remove_member(found["id"])
+        context.store.remove_member(found["id"])
     except ValueError as cause:
         raise StatusError.bad_request(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(str(cause)) from None
-    if revokes and not is_this_member(server, found):
-        revoke_with_retry(server, name)
+    if revokes and not is_this_member(context, found):
+        revoke_with_retry(context, name)
     return answer(request, found)
 
 
-def revoke_with_retry(server: RouteContext, name: str) -> None:
+def revoke_with_retry(context: RouteContext, name: str) -> None:
     """Revoke a removed member's credentials. It may have led, so retry during the election. Raises StatusError."""
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:
         try:
-            return hosts.revoke(server.local, name, is_master=True)
+            return hosts.revoke(context.local, name, is_master=True)
         except StatusError as error:
             if error.code < 500 or time.monotonic() > end:
                 what = f"{name} is no longer a member, but keeps its access until `knarr host remove {name}`"
@@ -89,17 +86,17 @@ def revoke_with_retry(server: RouteContext, name: str) -> None:
         time.sleep(0.1)
 
 
-def save_snapshot(server: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/snapshots: starts writing one. When it is complete, its file has the name in the response; if it
-    fails, there is a file with that name and `.failed`."""
-    if server.store_dir is None:
+def save_snapshot(context: RouteContext, request: Request) -> Response:
+    """POST /knarr/v1/snapshots: starts to write a snapshot, and returns its path. The file appears when it is
+    complete. After a failure, PATH.failed has the error."""
+    if context.store_dir is None:
         raise StatusError.unavailable("this server has no directory")
-    final = Path(server.store_dir).parent / "run" / f"snapshot-{uuid.uuid4()}"
+    final = Path(context.store_dir).parent / "run" / f"snapshot-{uuid.uuid4()}"
 
     def write() -> None:
         part = final.with_suffix(".part")
         try:
-            server.store.save(part)
+            context.store.save(part)
             part.rename(final)
         except BaseException as error:  # noqa: BLE001 - the client waits for one of the two files
             part.unlink(missing_ok=True)
@@ -110,9 +107,9 @@ def save_snapshot(server: RouteContext, request: Request) -> Response:
 
 
 ROUTES = [
-    Route("GET", MEMBERS, list_members),
-    Route("DELETE", f"{MEMBERS}/{{name}}", remove),
-    Route("GET", f"{MEMBERS}/{{name}}/removal", check_removal),
-    Route("POST", "/knarr/v1/group", announce_group),
-    Route("POST", SNAPSHOTS, save_snapshot),
+    BuiltInRoute("GET", MEMBERS, list_members),
+    BuiltInRoute("DELETE", f"{MEMBERS}/{{name}}", remove_member),
+    BuiltInRoute("GET", f"{MEMBERS}/{{name}}/removal", check_removal),
+    BuiltInRoute("POST", "/knarr/v1/group", announce_group),
+    BuiltInRoute("POST", SNAPSHOTS, save_snapshot),
 ]

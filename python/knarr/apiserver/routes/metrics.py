@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer, answer_list, wants_table
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer, answer_list, wants_table
 from knarr.apiserver.running_pods import RunningPod, get_running, list_running
 from knarr.apiserver.usage import NodeUsage, ResourceUsage, Window, hollow_usage, is_hollow
 from knarr.codec import Quantity, json_loads
@@ -27,30 +27,30 @@ _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
 
 
-def list_nodes(server: RouteContext, request: Request) -> Response:
+def list_nodes(context: RouteContext, request: Request) -> Response:
     """GET .../nodes"""
-    listed = server.local.request("list", "", "v1", "nodes", query=_selector_params(request))["items"]
-    return _list_response(request, "NodeMetricsList", _node_metrics(server, listed))
+    listed = context.local.request("list", "", "v1", "nodes", query=_selector_params(request))["items"]
+    return _list_response(request, "NodeMetricsList", _node_metrics(context, listed))
 
 
-def get_node(server: RouteContext, request: Request) -> Response:
+def get_node(context: RouteContext, request: Request) -> Response:
     """GET .../nodes/{name}"""
     name = request.params["name"]
-    found = next(_node_metrics(server, [server.local.request("get", "", "v1", "nodes", name=name)]), None)
+    found = next(_node_metrics(context, [context.local.request("get", "", "v1", "nodes", name=name)]), None)
     return _object_response(request, "NodeMetrics", "nodes", name, found)
 
 
-def list_pods(server: RouteContext, request: Request) -> Response:
+def list_pods(context: RouteContext, request: Request) -> Response:
     """GET .../pods, for all namespaces or one"""
     namespace = request.params.get("namespace", "")
-    listed = list(list_running(server.local, namespace, _selector_params(request)))
-    return _list_response(request, "PodMetricsList", _pod_metrics(server, listed))
+    listed = list(list_running(context.local, namespace, _selector_params(request)))
+    return _list_response(request, "PodMetricsList", _pod_metrics(context, listed))
 
 
-def get_pod(server: RouteContext, request: Request) -> Response:
+def get_pod(context: RouteContext, request: Request) -> Response:
     """GET .../namespaces/{namespace}/pods/{name}"""
     namespace, name = request.params["namespace"], request.params["name"]
-    found = next(_pod_metrics(server, get_running(server.local, namespace, name)), None)
+    found = next(_pod_metrics(context, get_running(context.local, namespace, name)), None)
     return _object_response(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
 
 
@@ -58,12 +58,12 @@ def _selector_params(request: Request) -> dict[str, str]:
     return {key: request.query[key] for key in _SELECTOR_PARAMETERS if request.query.get(key)}
 
 
-def _node_metrics(server: RouteContext, listed: list[Object]) -> Iterator[Object]:
-    used = server.usage.of(each for each in listed if not is_hollow(each))
+def _node_metrics(context: RouteContext, listed: list[Object]) -> Iterator[Object]:
+    used = context.usage.of(each for each in listed if not is_hollow(each))
     spent: dict[str, list[ResourceUsage]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
     if spent:
         query = {} if len(spent) > 1 else {"fieldSelector": f"spec.nodeName={next(iter(spent))}"}
-        for running in list_running(server.local, "", query):
+        for running in list_running(context.local, "", query):
             if running.node in spent:
                 spent[running.node] += [hollow_usage(running.annotations)] * len(running.containers)
     for each in listed:
@@ -75,9 +75,9 @@ def _node_metrics(server: RouteContext, listed: list[Object]) -> Iterator[Object
             yield _common_fields(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}
 
 
-def _pod_metrics(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
-    where = {each["metadata"]["name"]: each for each in _nodes_by_name(server, {each.node for each in listed})}
-    used = server.usage.of(each for each in where.values() if not is_hollow(each))
+def _pod_metrics(context: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
+    where = {each["metadata"]["name"]: each for each in _nodes_by_name(context, {each.node for each in listed})}
+    used = context.usage.of(each for each in where.values() if not is_hollow(each))
     for each in listed:
         on = where.get(each.node)
         if on is None or not each.containers:
@@ -91,11 +91,11 @@ def _pod_metrics(server: RouteContext, listed: list[RunningPod]) -> Iterator[Obj
             yield found
 
 
-def _nodes_by_name(server: RouteContext, names: set[str]) -> list[Object]:
+def _nodes_by_name(context: RouteContext, names: set[str]) -> list[Object]:
     """The Nodes with these names. They are usually few, so they are read one by one."""
     few = len(names) <= _NODES_READ_SINGLY_MAX
     queries = [{"fieldSelector": f"metadata.name={name}"} for name in names] if few else [{}]
-    pages = (server.local.request("list", "", "v1", "nodes", query=query) for query in queries)
+    pages = (context.local.request("list", "", "v1", "nodes", query=query) for query in queries)
     return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
@@ -162,9 +162,9 @@ def _table_row(item: Object) -> Object:
 
 
 ROUTES = [
-    Route("GET", f"{_BASE}/nodes", list_nodes),
-    Route("GET", f"{_BASE}/nodes/{{name}}", get_node),
-    Route("GET", f"{_BASE}/pods", list_pods),
-    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods", list_pods),
-    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods/{{name}}", get_pod),
+    BuiltInRoute("GET", f"{_BASE}/nodes", list_nodes),
+    BuiltInRoute("GET", f"{_BASE}/nodes/{{name}}", get_node),
+    BuiltInRoute("GET", f"{_BASE}/pods", list_pods),
+    BuiltInRoute("GET", f"{_BASE}/namespaces/{{namespace}}/pods", list_pods),
+    BuiltInRoute("GET", f"{_BASE}/namespaces/{{namespace}}/pods/{{name}}", get_pod),
 ]

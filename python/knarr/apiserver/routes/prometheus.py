@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response
 from knarr.kits.prometheus import CONTENT_TYPE
 
 
-def scrape(server: RouteContext, request: Request) -> Response:
+def scrape(context: RouteContext, request: Request) -> Response:
     """GET /metrics"""
-    server.publish()
-    return Response(200, server.gateway.metrics().encode(), CONTENT_TYPE)
+    context.refresh_metrics()
+    return Response(200, context.gateway.metrics().encode(), CONTENT_TYPE)
 
 
-ROUTES = [Route("GET", "/metrics", scrape)]
+ROUTES = [BuiltInRoute("GET", "/metrics", scrape)]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from knarr.apiserver.context import RouteContext
-from knarr.apiserver.http import Request, Response, Route, answer
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Request, Response, answer
 
 
-def get_fingerprints(server: RouteContext, request: Request) -> Response:
+def get_fingerprints(context: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/security"""
-    return answer(request, {"fingerprints": dict(server.security_fingerprints)}, protobuf=False)
+    return answer(request, {"fingerprints": dict(context.security_fingerprints)}, protobuf=False)
 
 
-ROUTES = [Route("GET", "/knarr/v1/security", get_fingerprints)]
+ROUTES = [BuiltInRoute("GET", "/knarr/v1/security", get_fingerprints)]

@@ -85,15 +85,15 @@ def run(config: Config) -> None:
         notify.report_ready()
         backups.start()
         # a signal interrupts the wait, and its handler runs in between
-        shown = certificate_mtimes(config)
+        loaded_mtimes = certificate_mtimes(config)
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
         while not stop.wait(POLL_SECONDS):
             is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
-            if (now := certificate_mtimes(config)) != shown and try_reload(server, options):
-                shown = now
+            if (now := certificate_mtimes(config)) != loaded_mtimes and try_reload(server, options):
+                loaded_mtimes = now
         watch.raise_if_refused()
         keys.raise_if_missed()
     except OpenError as error:
@@ -147,7 +147,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     whether that is done."""
     if not raft_ca.is_migrating(config):
         return True
-    if not requires_raft_ca(server):
+    if not requires_raft_ca(server.store):
         return False
     try:
         with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again
