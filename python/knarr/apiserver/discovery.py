@@ -11,10 +11,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from knarr.apiserver.http import JSON, PROTOBUF
 from knarr.kits.objects import Object
 
 Kind = Mapping[str, Any]
@@ -102,9 +104,7 @@ def default_priority(version: GroupVersion) -> Priority:
 
 
 def ordered_groups(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> dict[str, list[str]]:
-    """Named groups in kube-apiserver's order, each with its versions, the preferred one first. The core group is not
-    included.
-    """
+    """All groups except the core group, in kube-apiserver's order. Each lists its preferred version first."""
     found: dict[str, dict[str, Priority]] = {}
     for each in {(kind["group"], kind["version"]) for kind in kinds if kind["group"]} | set(registered.remote):
         found.setdefault(each[0], {})[each[1]] = registered.priorities.get(each) or default_priority(each)
@@ -118,22 +118,15 @@ def _preferred_first(versions: Mapping[str, Priority]) -> list[str]:
 
 def version_rank(version: str) -> tuple[int, int, int, str]:
     """Kubernetes' order of versions: v2, v1, v1beta2, v1beta1, v1alpha1, then others by name."""
-    digits = version.removeprefix("v")
-    major = digits[: len(digits) - len(digits.lstrip("0123456789"))]
-    rest = digits[len(major) :]
-    if not version.startswith("v") or not major:
+    match = re.fullmatch(r"v([0-9]+)(?:(beta|alpha)(\d+))?", version)
+    if match is None:
         return (3, 0, 0, version)
-    if not rest:
-        return (0, -int(major), 0, version)
-    for stage, word in ((1, "beta"), (2, "alpha")):
-        number = rest.removeprefix(word)
-        if rest.startswith(word) and number.isdigit():
-            return (stage, -int(major), -int(number), version)
-    return (3, 0, 0, version)
+    major, stage, minor = match.groups()
+    return ((None, "beta", "alpha").index(stage), -int(major), -int(minor or 0), version)
 
 
 def storage_version_hash(group: str, version: str, kind: str) -> str:
-    """Tells clients when the stored form changes: a hash of the kind's name, 8 bytes."""
+    """An 8-byte hash of the stored GVK, by which clients detect a change of the storage version."""
     return base64.b64encode(hashlib.sha256(f"{group}/{version}/{kind}".encode()).digest()[:8]).decode()
 
 
@@ -187,8 +180,13 @@ def _subresources(kind: Kind) -> list[Object]:
 
 
 def _ordered_verbs(kind: Kind) -> list[str]:
-    """Kubernetes sorts the verbs of built-in kinds only."""
+    """The verbs in Kubernetes' order: alphabetical for built-in kinds, and fixed for custom kinds."""
     return [verb for verb in _CUSTOM_VERBS if verb in kind["verbs"]] if "custom" in kind else sorted(kind["verbs"])
+
+
+def _aliases(kind: Kind) -> Object:
+    aliases = {"shortNames": kind.get("short"), "categories": kind.get("categories")}
+    return {key: list(names) for key, names in aliases.items() if names}
 
 
 def _subresource_gvk(kind: Kind, sub: Object) -> tuple[str, str, str]:
@@ -209,11 +207,8 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
             "namespaced": kind["namespaced"],
             "kind": kind["kind"],
             "verbs": _ordered_verbs(kind),
+            **_aliases(kind),
         }
-        if kind.get("short"):
-            out["shortNames"] = list(kind["short"])
-        if kind.get("categories"):
-            out["categories"] = list(kind["categories"])
         if "list" in kind["verbs"]:
             stored = kind.get("storage") or kind
             out["storageVersionHash"] = storage_version_hash(stored["group"], stored["version"], stored["kind"])
@@ -247,11 +242,8 @@ def _resource_discovery(kind: Kind) -> Object:
         "scope": "Namespaced" if kind["namespaced"] else "Cluster",
         "singularResource": kind["singular"],
         "verbs": _ordered_verbs(kind),
+        **_aliases(kind),
     }
-    if kind.get("short"):
-        out["shortNames"] = list(kind["short"])
-    if kind.get("categories"):
-        out["categories"] = list(kind["categories"])
     subs = [
         {
             "subresource": sub["name"],
@@ -294,19 +286,11 @@ def aggregated_discovery(
 
 
 def accepted_form(accept: str) -> str:
-    """The form in which `/api` and `/apis` respond: `v2`, `v2beta1`, or `` for the legacy documents. The client's order
-    decides.
-    """
+    """The first supported discovery format in an Accept header: `v2`, `v2beta1`, or "" for the legacy documents."""
     for media in accept.split(","):
         name, *parameters = (part.strip() for part in media.split(";"))
         given = dict(p.split("=", 1) for p in parameters if "=" in p)
-        if name not in (
-            "application/json",
-            "*/*",
-            "application/*",
-            "application/yaml",
-            "application/vnd.kubernetes.protobuf",
-        ):
+        if name not in (JSON, "*/*", "application/*", "application/yaml", PROTOBUF):
             continue
         if given.get("as") == "APIGroupDiscoveryList" and given.get("g") == "apidiscovery.k8s.io":
             if name == "application/json" and given.get("v") in ("v2", "v2beta1"):

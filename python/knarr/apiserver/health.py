@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import logging
 import threading
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
-if TYPE_CHECKING:
-    from knarr import _core
+from knarr import _core
 
 Step = Literal["kinds", "aggregator", "leading", "definitions"]
 
@@ -58,7 +57,7 @@ class HealthChecks:
         self._gateway = gateway
         self._pending = set(HOOKS)
         self._ended = threading.Event()
-        # a daemon, because it may be waiting for the blocked log when the process ends
+        # Use a daemon thread, because it may be waiting for the blocked log when the process exits.
         self._thread = threading.Thread(target=self._run, name="knarr-health", daemon=True)
 
     def start(self) -> None:
@@ -74,7 +73,7 @@ class HealthChecks:
         self._ended.set()
 
     def done(self, step: Step) -> None:
-        """The checks of this step pass from now on."""
+        """Mark a step as done, so that its checks pass."""
         for name in HOOKS[step]:
             self._gateway.set_live(name, True)
         self._pending.discard(step)
@@ -82,7 +81,7 @@ class HealthChecks:
         self._gateway.set_ready("informer-sync", not self._pending)
 
     def check_log(self) -> None:
-        """`log` fails while a write to the log has been blocked for two minutes."""
+        """Update the check `log`, which fails once a write to the log has been blocked for two minutes."""
         self._gateway.set_live("log", all(map(_is_handler_unblocked, logging.getLogger().handlers)))
 
     def _run(self) -> None:

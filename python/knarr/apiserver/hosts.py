@@ -42,7 +42,7 @@ def revoke(local: Local, name: str, is_master: bool) -> None:
     known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known) + 1
     _publish_removal(local, name, is_master or known.get("role") == "master", valid_from)
-    _write_record(local, name, valid_from, "")  # last, because it ends the connection of a host that removes itself
+    _write_record(local, name, valid_from, "")  # Write this last: it disconnects a host that removes itself.
 
 
 def _next_valid_from(known: Data) -> int:

@@ -44,10 +44,10 @@ class LeaderTasks:
         self._term = 0
         self._published: list[str] = []
         self._published_at = 0.0
-        # the writes of this term, each with its last error
+        # The writes that have not yet succeeded in this term, each with its last error.
         self._pending: dict[Callable[[Local, Options], None], str] = {}
-        self._types = TypeChecker(registry)
-        self._ended = threading.Event()
+        self._type_checker = TypeChecker(registry)
+        self._stopped = threading.Event()
         self._thread: threading.Thread | None = None
 
     def start(self, options: Options) -> None:
@@ -57,7 +57,7 @@ class LeaderTasks:
 
     def stop(self) -> None:
         """Stop the thread. Stop the gateway first, because the thread waits on it."""
-        self._ended.set()
+        self._stopped.set()
         if self._thread is not None:
             self._thread.join()
 
@@ -74,16 +74,16 @@ class LeaderTasks:
             self._term = term
         self._write_pending(local, options)
         masters = self._serving_masters(options)
-        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only running ones.
+        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only live masters.
         if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR_SECONDS:
             bootstrap.publish(local, masters, options.port, members)
             self._published = [*masters, *members]
             self._published_at = time.monotonic()
-        self._types.reconcile(local)
+        self._type_checker.reconcile(local)
 
     def _write_pending(self, local: Local, options: Options) -> None:
-        """Admission policies or webhooks may reject these writes. The server must still serve, or nobody could correct
-        them. So a rejected write is logged and retried."""
+        """Try the pending writes. If an admission policy or webhook rejects one, log it and retry later: the server
+        must keep serving, so that the policy can be corrected."""
         for write, last_error in list(self._pending.items()):
             try:
                 write(local, options)
@@ -109,10 +109,10 @@ class LeaderTasks:
         return sorted({options.address, *hosts} - {""})
 
     def _run(self, options: Options) -> None:
-        while not self._ended.is_set():
+        while not self._stopped.is_set():
             try:
                 self._quota.reconcile(options.quota)  # Followers do this too.
                 self.reconcile(options, _POLL_SECONDS)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("a task of the leader failed", extra={"error": str(error)})
-                self._ended.wait(_POLL_SECONDS)
+                self._stopped.wait(_POLL_SECONDS)

@@ -6,6 +6,7 @@ import functools
 import json
 from collections.abc import Callable, Mapping
 
+from knarr.apiserver.http import JSON
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
@@ -39,20 +40,8 @@ class Local:
         content_type: str = "application/json",
     ) -> Object:
         data = b"" if body is None else json.dumps(body).encode()
-        code, _, answer = self.handle(
-            self.user,
-            verb,
-            group,
-            version,
-            plural,
-            namespace,
-            name,
-            subresource,
-            dict(query or {}),
-            data,
-            content_type,
-            "application/json",
-        )
+        target = (group, version, plural, namespace, name, subresource)
+        code, _, answer = self.handle(self.user, verb, *target, dict(query or {}), data, content_type, JSON)
         value: Object = json.loads(answer)
         if code >= 400:
             raise StatusError.from_status(value)

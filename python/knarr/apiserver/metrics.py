@@ -47,7 +47,7 @@ def server_metrics(
         build_info(version),
         gauge("knarr_leader", "Whether this master runs the scheduler and the controllers.", int(standing["leads"])),
         gauge("knarr_store_available", "Whether this master can read and write.", int(standing["serves"])),
-        *(gauge(name, words, sizes[key]) for key, name, words in _QUOTA),
+        *(gauge(name, help_text, sizes[key]) for key, name, help_text in _QUOTA),
         *aggregator.metrics(),
     ]
     if is_embedded:
@@ -62,12 +62,12 @@ def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any
     voters = sum(member["voter"] for member in members)
     roles = [Sample({"role": "voter"}, voters), Sample({"role": "learner"}, len(members) - voters)]
     known = [({"member": member["name"]}, member) for member in members if standing["leads"]]
-    heard = [Sample(labels, int(member["heard"])) for labels, member in known]
+    up = [Sample(labels, int(member["heard"])) for labels, member in known]
     lags = [Sample(labels, member["lag"]) for labels, member in known if member["lag"] is not None]
     return [
         gauge("knarr_raft_term", "The current term; each election raises it.", standing["term"]),
         Family("knarr_raft_members", "gauge", "Members of the group.", roles),
-        Family("knarr_raft_member_up", "gauge", "Whether the leader has recently heard from a member.", heard),
+        Family("knarr_raft_member_up", "gauge", "Whether the leader has recently heard from a member.", up),
         Family("knarr_raft_member_lag_entries", "gauge", "Entries of the leader's log that a member lacks.", lags),
     ]
 
@@ -75,10 +75,14 @@ def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any
 def store_metrics(stats: Mapping[str, Any]) -> str:
     """`Store.stats()` as text: totals since start, and sizes by key space."""
     # An external store has no log here.
-    totals = [Family(name, kind, words, [Sample({}, stats[key])]) for key, name, kind, words in _TOTALS if key in stats]
+    totals = [
+        Family(name, kind, help_text, [Sample({}, stats[key])])
+        for key, name, kind, help_text in _TOTALS
+        if key in stats
+    ]
     spaces = {space: sizes for space, sizes in stats.items() if isinstance(sizes, Mapping)}
     sizes = [
-        Family(name, "gauge", words, [Sample({"space": space}, sizes[key]) for space, sizes in spaces.items()])
-        for key, name, words in _SIZES
+        Family(name, "gauge", help_text, [Sample({"space": space}, sizes[key]) for space, sizes in spaces.items()])
+        for key, name, help_text in _SIZES
     ]
     return text(totals + sizes)

@@ -9,20 +9,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from itertools import islice, product
+from typing import Final
 
 from knarr import _core
 from knarr.apiserver.crds.definitions import schema_of
+from knarr.apiserver.discovery import Kind
+from knarr.apiserver.local import Local
 from knarr.apiserver.openapi import custom_schemas, documents
 from knarr.apiserver.openapi.type_tables import load_type_table
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.local import Local
-
-Kind = Mapping[str, Any]
 
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
 _MANAGER: Final = {"fieldManager": "validatingadmissionpolicy-status", "force": "true"}
@@ -36,7 +34,7 @@ class TypeChecker:
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
-        self._known: dict[str, int] = {}
+        self._checked_revisions: dict[str, int] = {}
 
     def reconcile(self, local: Local) -> None:
         """Check new and changed policies. Raises StatusError for a refused write."""
@@ -44,15 +42,15 @@ class TypeChecker:
             found = dict(self._registry.machinery.revisions(*_RESOURCE))
         except KeyError:  # this server has no such kind
             return
-        for name in [name for name, revision in found.items() if self._known.get(name) != revision]:
+        for name in [name for name, revision in found.items() if self._checked_revisions.get(name) != revision]:
             try:
-                self._update(local, name)
+                self._update_status(local, name)
             except StatusError as error:
-                if error.code not in (404, 409):  # it has changed meanwhile
+                if error.code not in (404, 409):  # A policy that has changed meanwhile is checked by the next call.
                     raise
-        self._known = found
+        self._checked_revisions = found
 
-    def _update(self, local: Local, name: str) -> None:
+    def _update_status(self, local: Local, name: str) -> None:
         policy = local.request("get", *_RESOURCE, name=name)
         generation = policy["metadata"]["generation"]
         if generation <= policy.get("status", {}).get("observedGeneration", 0):
@@ -91,7 +89,7 @@ def format_gvk(kind: Kind) -> str:
 
 
 def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
-    """The kinds that the policy's rules name. A rule with a wildcard says nothing about types."""
+    """The kinds that the policy's rules name. Rules with a wildcard are skipped."""
     found: dict[str, Kind] = {}
     known = list(kinds)
     for rule in (policy["spec"].get("matchConstraints") or {}).get("resourceRules") or ():
@@ -99,19 +97,16 @@ def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
             continue
         resources = sorted(text for text in rule["resources"] if "*" not in text and "/" not in text)
         each = _kinds_for_rule(sorted(rule["apiGroups"]), sorted(rule["apiVersions"]), resources, known)
-        for _, kind in zip(range(_KINDS_MAX), each, strict=False):
+        for kind in islice(each, _KINDS_MAX):
             found[format_gvk(kind)] = kind
     return sorted(found.values(), key=lambda kind: (kind["group"], kind["version"], kind["kind"]))
 
 
 def _kinds_for_rule(groups: list[str], versions: list[str], resources: list[str], known: list[Kind]) -> Iterator[Kind]:
-    for group in groups:
-        for version in versions:
-            for plural in resources:
-                for kind in known:
-                    # As in Kubernetes, the empty group stands for any.
-                    if (kind["version"], kind["plural"]) == (version, plural) and group in ("", kind["group"]):
-                        yield kind
+    for group, version, plural, kind in product(groups, versions, resources, known):
+        # As in Kubernetes, the empty group matches any group.
+        if (kind["version"], kind["plural"]) == (version, plural) and group in ("", kind["group"]):
+            yield kind
 
 
 class Schemas:

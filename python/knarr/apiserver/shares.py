@@ -21,7 +21,7 @@ _ACCOUNT: Final = "system:serviceaccount:"
 
 
 def share_holder(user: str) -> str:
-    """As in the gateway, the ServiceAccounts of a namespace other than kube-system count as one user."""
+    """The key that a user's limits are counted by. Outside kube-system, a namespace's ServiceAccounts share a key."""
     shared = user.startswith(_ACCOUNT) and not user.startswith(f"{_ACCOUNT}kube-system:")
     return user.rpartition(":")[0] + ":" if shared else user
 

@@ -54,7 +54,7 @@ _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 class Sample(NamedTuple):
     """One reading of a node's counters. A kubelet repeats a reading for some seconds."""
 
-    at: float  # By this process's monotonic clock.
+    at: float  # When the sample arrived, on this process's monotonic clock.
     cpu: dict[Container, float]  # In seconds.
     memory: dict[Container, float]  # In bytes.
     measured: dict[Container, float]  # When the node read each CPU counter, by its own clock.
@@ -98,14 +98,14 @@ def parse_sample(text: str, at: float) -> Sample:
         of, what, labels, number, milliseconds = found.groups()
         named = dict(_LABEL.findall(labels or ""))
         try:
-            who = (named["namespace"], named["pod"], named["container"]) if of == "container" else _NODE
+            container = (named["namespace"], named["pod"], named["container"]) if of == "container" else _NODE
             value = float(number)
         except (KeyError, ValueError):
             continue
         if 0 <= value < _VALUE_MAX:
-            (sample.cpu if what.startswith("cpu") else sample.memory)[who] = value
+            (sample.cpu if what.startswith("cpu") else sample.memory)[container] = value
             if what.startswith("cpu"):
-                sample.measured[who] = int(milliseconds) / 1000 if milliseconds else time.time()
+                sample.measured[container] = int(milliseconds) / 1000 if milliseconds else time.time()
     return sample
 
 
@@ -113,12 +113,12 @@ def usage_between(before: Sample, after: Sample) -> NodeUsage:
     """The usage between two samples. Containers that started or restarted in between are left out, and so are
     those without a new reading."""
     used, windows = {}, {}
-    for who, cpu in after.cpu.items():
-        spent = cpu - before.cpu.get(who, float("inf"))
-        seconds = after.measured[who] - before.measured.get(who, float("inf"))
-        if spent >= 0 and 0 < seconds < _WINDOW_MAX and who in after.memory:
-            used[who] = ResourceUsage(int(spent / seconds * 1e9), int(after.memory[who]))
-            windows[who] = Window(before.measured[who], after.measured[who])
+    for container, cpu in after.cpu.items():
+        spent = cpu - before.cpu.get(container, float("inf"))
+        seconds = after.measured[container] - before.measured.get(container, float("inf"))
+        if spent >= 0 and 0 < seconds < _WINDOW_MAX and container in after.memory:
+            used[container] = ResourceUsage(int(spent / seconds * 1e9), int(after.memory[container]))
+            windows[container] = Window(before.measured[container], after.measured[container])
     return NodeUsage(used, windows)
 
 
@@ -171,9 +171,9 @@ class UsageCache:
         names = list(nodes)
         try:
             while batch := names[:_BATCH]:
-                if alone := self._sample_nodes({name: nodes[name] for name in batch}):
+                if unpaired := self._sample_nodes({name: nodes[name] for name in batch}):
                     self._sleep(_SAMPLE_GAP_SECONDS)
-                    self._sample_nodes(alone)
+                    self._sample_nodes(unpaired)
                 del names[:_BATCH]
                 self._finish_reading(batch)
         finally:

@@ -53,8 +53,8 @@ class Aggregator:
         self._monitors: dict[str, Monitor] = {}
         self._stopping: list[Monitor] = []
         self._lock = threading.Lock()
-        words = "How often an APIService has become unavailable."
-        self._outages = Counter("aggregator_unavailable_apiservice_total", words, "name", "reason")
+        help_text = "How often an APIService has become unavailable."
+        self._outages = Counter("aggregator_unavailable_apiservice_total", help_text, "name", "reason")
 
     def load_certificate(self, pki: Path) -> None:
         """Load the front proxy's client certificate, if there is one. Raises OSError, ValueError."""
@@ -96,8 +96,8 @@ class Aggregator:
 
     def metrics(self) -> list[Family]:
         samples = [Sample({"name": name}, int(not is_available(each))) for name, each in self._api_services.items()]
-        words = "Whether an APIService is unavailable."
-        return [Family("aggregator_unavailable_apiservice", "gauge", words, samples), self._outages.family()]
+        help_text = "Whether an APIService is unavailable."
+        return [Family("aggregator_unavailable_apiservice", "gauge", help_text, samples), self._outages.family()]
 
     def _count_outages(self, found: Mapping[str, Object]) -> None:
         for name, before in self._api_services.items():

@@ -89,9 +89,8 @@ def convert_legacy_resources(resources: list[Object]) -> list[Object]:
 
 def _parse_resource(entry: Object) -> Object:
     """The known fields of an APIResourceDiscovery. Raises TypeError."""
-    checked = {
-        key: _parse_string(entry.get(key)) for key in ("resource", "scope", "singularResource")
-    } | _parse_kind_and_verbs(entry)
+    checked: Object = {key: _parse_string(entry.get(key)) for key in ("resource", "scope", "singularResource")}
+    checked |= _parse_kind_and_verbs(entry)
     checked |= {key: _parse_strings(entry[key]) for key in ("shortNames", "categories") if entry.get(key)}
     subresources = entry.get("subresources") or ()
     subresources = [
@@ -146,22 +145,24 @@ def extract_swagger_paths(document: Object, prefix: str) -> bytes:
     """The paths with this prefix, and the definitions that they need. Shared parameters are written out."""
     definitions: Object = {}
 
-    def resolved(value: Any) -> Any:
+    def resolve_references(value: Any) -> Any:
         if isinstance(value, list):
-            return [resolved(each) for each in value]
+            return [resolve_references(each) for each in value]
         if not isinstance(value, dict):
             return value
         if isinstance(reference := value.get("$ref"), str):
             section, _, name = reference.removeprefix("#/").partition("/")
             target = document[section][name.replace("~1", "/").replace("~0", "~")]
             if section != "definitions":
-                return resolved(target)
+                return resolve_references(target)
             if name not in definitions:
                 definitions[name] = None  # a definition may refer to itself
-                definitions[name] = resolved(target)
-        return {key: resolved(each) for key, each in value.items()}
+                definitions[name] = resolve_references(target)
+        return {key: resolve_references(each) for key, each in value.items()}
 
-    paths = {path: resolved(item) for path, item in document["paths"].items() if f"{path}/".startswith(prefix)}
+    paths = {
+        path: resolve_references(item) for path, item in document["paths"].items() if f"{path}/".startswith(prefix)
+    }
     part = {"paths": paths, "definitions": definitions}
     gnostic.encode(part)  # This raises if the part has no protobuf form.
     return json.dumps(part, separators=(",", ":"), allow_nan=False).encode()

@@ -32,7 +32,7 @@ _POLL_SECONDS: Final = 1.0  # How often the Service and its endpoints are read.
 _RECHECK_SECONDS: Final = 30.0  # How often a working server is checked, as in Kubernetes.
 _RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
 _ATTEMPTS: Final = 5  # Each attempt goes to the next endpoint, and one success is enough.
-_ANY_REVISION: Final = {"resourceVersion": "0"}  # such a read needs no leader
+_ANY_REVISION: Final = {"resourceVersion": "0"}  # Reads at any revision work without a leader.
 
 
 class Monitor(threading.Thread):
@@ -48,9 +48,9 @@ class Monitor(threading.Thread):
         self._api_service = api_service
         self._on_change = on_change
         self._availability = PASSED
-        self._checked: object = None  # everything that the last check depended on
-        self._due = 0.0
-        self._retry = _POLL_SECONDS
+        self._last_inputs: object = None
+        self._next_check_at = 0.0
+        self._retry_seconds = _POLL_SECONDS
         self._last_error = ""
         self._woken = threading.Event()
         self._ended = False
@@ -78,14 +78,17 @@ class Monitor(threading.Thread):
         service, slices = self._read_service(reference)
         # The UID differs if the APIService was recreated since the last check.
         inputs = api_service["metadata"]["uid"], api_service["spec"], service, slices
-        if inputs != self._checked or time.monotonic() >= self._due:
+        if inputs != self._last_inputs or time.monotonic() >= self._next_check_at:
             self._availability = service_problem(reference, service, slices) or self._probe(api_service)
             # Download before writing the status, so that a client that waits for it finds the API in discovery.
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None
-            self._checked, self._due = inputs, time.monotonic() + (_RECHECK_SECONDS if works else self._retry)
-            self._retry = _POLL_SECONDS if works else min(2 * self._retry, _RETRY_SECONDS_MAX)
+            self._last_inputs, self._next_check_at = (
+                inputs,
+                time.monotonic() + (_RECHECK_SECONDS if works else self._retry_seconds),
+            )
+            self._retry_seconds = _POLL_SECONDS if works else min(2 * self._retry_seconds, _RETRY_SECONDS_MAX)
         self._write_status(api_service)
 
     def _read_service(self, reference: Object) -> tuple[Object | None, list[Object]]:
@@ -99,7 +102,7 @@ class Monitor(threading.Thread):
         return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
 
     def _probe(self, api_service: Object) -> Availability:
-        """As in Kubernetes, the probe accepts any certificate, because it sends no user data."""
+        """Check that the server responds. As in Kubernetes, any certificate is accepted: no user data is sent."""
         reference, path = api_service["spec"]["service"], "/apis/{}/{}".format(*group_version(api_service))
         url = f"https://{reference['name']}.{reference['namespace']}.svc:{reference['port']}{path}"
         for _ in range(_ATTEMPTS):

@@ -32,7 +32,7 @@ Write = tuple[str, Object, str]  # verb, object, subresource
 def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
     """The desired APIServices by name."""
     found = {}
-    for kind in sorted(kinds, key=lambda each: "custom" not in each):  # a built-in kind decides for its group version
+    for kind in sorted(kinds, key=lambda each: "custom" not in each):  # Built-in kinds come last, and win.
         group, version, is_custom = kind["group"], kind["version"], "custom" in kind
         if group in _UNREGISTERED:
             continue
@@ -91,7 +91,7 @@ class Registration:
             self._thread.join()
 
     def notify(self, term: int, existing: Mapping[str, Object]) -> None:
-        """Call this when the served kinds agree with the definitions in the store."""
+        """Wake the thread if anything has changed. The served kinds must already match the stored CRDs."""
         state = term, self._registry.kinds, existing
         if state != self._state:
             self._state = state
@@ -112,7 +112,7 @@ class Registration:
         local = fence(self._registry.local, term)
         try:
             for write in plan_writes(local_api_services(kinds), existing, starting=term != self._started_term):
-                with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # it has changed, so `notify` follows
+                with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # The next `notify` causes a retry.
                     _send(local, write)
         except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
             log.warning("could not write a local APIService", extra={"error": str(error)})

@@ -1,4 +1,4 @@
-"""Delivers the events of one queue. While that fails, they wait there; when it is full, new events are lost."""
+"""Delivers audit events from a queue to a sink. While the sink fails, the queue fills, and then drops new events."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ class Rejected(Exception):
 class Sink(Protocol):
     @property
     def destination(self) -> str:
-        """For messages."""
+        """The path or URL that status messages show."""
 
     @property
     def linger_seconds(self) -> float:
-        """How long an event may wait for others."""
+        """How long to wait for more events before writing a batch."""
 
     def write(self, lines: bytes) -> int:
         """Deliver the first lines, and return their size. Raises Rejected, or OSError if it is worth another try."""

@@ -98,8 +98,8 @@ def objects() -> Iterator[Object]:
     """All objects, with levels before the schemas that name them."""
     for name, spec in _levels():
         yield _flow_control_object("PriorityLevelConfiguration", name, spec)
-    for name, (level, precedence, flows, who, what) in _SCHEMAS.items():
-        distinguished = {"distinguisherMethod": {"type": flows}} if flows else {}
-        rules = [{"subjects": [_parse_subject(each) for each in who], **what}]
+    for name, (level, precedence, distinguisher, subjects, requests) in _SCHEMAS.items():
+        distinguished = {"distinguisherMethod": {"type": distinguisher}} if distinguisher else {}
+        rules = [{"subjects": [_parse_subject(each) for each in subjects], **requests}]
         reference = {"priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence}
         yield _flow_control_object("FlowSchema", name, {**reference, **distinguished, "rules": rules})

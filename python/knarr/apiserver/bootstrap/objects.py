@@ -30,7 +30,7 @@ REQUEST_HEADERS = {
 }
 
 
-def _ensure_at(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
+def _ensure_and_publish(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
     """`ensure` and `publish` in one call, with the addresses of the two Services instead of their range."""
     _ensure_defaults(local)
     create_missing(local, kubernetes_service(service_address, port))
@@ -38,7 +38,7 @@ def _ensure_at(local: Local, service_address: str, dns_address: str, masters: li
     publish(local, masters, port)
 
 
-@accepts_legacy_signature(_ensure_at)
+@accepts_legacy_signature(_ensure_and_publish)
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
     """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
     _ensure_defaults(local)
@@ -56,6 +56,10 @@ def _ensure_defaults(local: Local) -> None:
     if not local.list("storage.k8s.io", "v1", "storageclasses"):
         create_missing(local, storage_class())
     ensure_policy(local)
+
+
+def _metadata(namespace: str, name: str, labels: dict[str, str]) -> Object:
+    return {"name": name, "namespace": namespace, "labels": labels}
 
 
 def priority_classes() -> list[Object]:
@@ -106,9 +110,9 @@ def ensure_policy(local: Local) -> None:
         if found is None:
             local.create(wanted)
         elif found["metadata"].get("annotations", {}).get(policy.AUTOUPDATE) != "false":
-            mended = add_missing_entries(found, wanted)
-            if mended is not None:
-                local.update(mended)
+            restored = add_missing_entries(found, wanted)
+            if restored is not None:
+                local.update(restored)
 
 
 def add_missing_entries(found: Object, wanted: Object) -> Object | None:
@@ -147,11 +151,7 @@ def kubernetes_service(address: str, port: int) -> Object:
     return {
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": {"component": "apiserver", "provider": "kubernetes"},
-        },
+        "metadata": _metadata("default", "kubernetes", {"component": "apiserver", "provider": "kubernetes"}),
         "spec": {
             "type": "ClusterIP",
             "clusterIP": address,
@@ -169,21 +169,13 @@ def publish(local: Local, masters: list[str], port: int, members: Iterable[str] 
     endpoints = {
         "apiVersion": "v1",
         "kind": "Endpoints",
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"},
-        },
+        "metadata": _metadata("default", "kubernetes", {"endpointslice.kubernetes.io/skip-mirror": "true"}),
         "subsets": [{"addresses": [{"ip": each} for each in masters], "ports": ports}],
     }
     slice_: Object = {
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": {"kubernetes.io/service-name": "kubernetes"},
-        },
+        "metadata": _metadata("default", "kubernetes", {"kubernetes.io/service-name": "kubernetes"}),
         "addressType": "IPv6" if ":" in masters[0] else "IPv4",
         "endpoints": [{"addresses": [each], "conditions": {"ready": True}} for each in masters],
         "ports": ports,
@@ -227,15 +219,12 @@ def _json_list(text: str) -> list[Any]:
 
 
 def dns_service(address: str) -> Object:
-    """Service kube-system/kube-dns: each node answers it itself, so it selects nothing."""
+    """Service kube-system/kube-dns. It has no selector, because each node serves DNS at its address."""
+    labels = {"k8s-app": "kube-dns", "kubernetes.io/name": "CoreDNS", "kubernetes.io/cluster-service": "true"}
     return {
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {
-            "name": "kube-dns",
-            "namespace": "kube-system",
-            "labels": {"k8s-app": "kube-dns", "kubernetes.io/name": "CoreDNS", "kubernetes.io/cluster-service": "true"},
-        },
+        "metadata": _metadata("kube-system", "kube-dns", labels),
         "spec": {
             "clusterIP": address,
             "ports": [
@@ -248,7 +237,7 @@ def dns_service(address: str) -> Object:
 
 def create_missing(local: Local, wanted: Object) -> None:
     if local.get(wanted) is None:
-        with contextlib.suppress(AlreadyExists):  # a controller that needs it may have been faster
+        with contextlib.suppress(AlreadyExists):  # A controller may have created the object meanwhile.
             local.create(wanted)
 
 

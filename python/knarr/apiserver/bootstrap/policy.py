@@ -10,7 +10,6 @@ control plane; those named `knarr:` are knarr's own.
 
 from __future__ import annotations
 
-import copy
 import json
 
 from knarr.kits.objects import Object
@@ -38,20 +37,14 @@ def objects() -> list[Object]:
 
 
 def controller_roles() -> list[Object]:
-    """The roles that are generated from the controllers' declared writes, in addition to Kubernetes' own ones for the
-    same controllers.
-
-    Kubernetes' roles are unchanged, so that its controller manager can run here; ours have different names.
-    """
+    """The roles and bindings that are generated from the controllers' declared writes. They are renamed, so that
+    Kubernetes' own roles stay unchanged and its controller manager can run here."""
     text = package_file("controllers/roles.json").read_text()
-    made: list[Object] = []
-    for item in json.loads(text)["items"]:
-        ours = copy.deepcopy(item)
-        for named in (ours["metadata"], ours.get("roleRef")):
-            if named:
-                named["name"] = named["name"].replace("system:controller:", "knarr:controller:")
-        made.append(ours)
-    return made
+    items: list[Object] = json.loads(text)["items"]
+    for item in items:
+        for named in filter(None, (item["metadata"], item.get("roleRef"))):
+            named["name"] = named["name"].replace("system:controller:", "knarr:controller:")
+    return items
 
 
 def parse_role(words: list[str]) -> Object:

@@ -80,7 +80,7 @@ def _conversion_webhook(spec: Mapping[str, Any]) -> Object | None:
 
 
 def has_invalid_ca_bundle(definition: Mapping[str, Any]) -> bool:
-    """Whether the certificate of its conversion webhook can never be verified, because `caBundle` has none."""
+    """Whether the conversion webhook has a `caBundle` that contains no valid certificate."""
     bundle = ((_conversion_webhook(definition["spec"]) or {}).get("clientConfig") or {}).get("caBundle")
     if not bundle:
         return False
@@ -89,7 +89,7 @@ def has_invalid_ca_bundle(definition: Mapping[str, Any]) -> bool:
 
 
 def _is_certificate(pem: str) -> bool:
-    import ssl  # most servers never need OpenSSL's TLS
+    import ssl  # Imported late, because most servers never need it.
 
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
@@ -129,7 +129,7 @@ def _printer_columns(version: Object) -> Iterator[Column]:
 
 
 def deprecation_warning(spec: Object, version: Object) -> str:
-    """The warning for clients that use a deprecated version; empty for another one."""
+    """The warning for clients that use a deprecated version; "" if the version is not deprecated."""
     if not version.get("deprecated"):
         return ""
     if version.get("deprecationWarning") is not None:

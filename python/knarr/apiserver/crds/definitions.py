@@ -30,7 +30,7 @@ FINALIZER: Final = "customresourcecleanup.apiextensions.k8s.io"
 _MERGE: Final = "application/merge-patch+json"
 _MANAGER: Final = {"fieldManager": "kube-apiserver"}
 _POLL_SECONDS: Final = 1.0  # How often leadership and terminating kinds are checked.
-# What remains possible while a kind's definition is being deleted.
+# The verbs that remain allowed while a kind's definition is being deleted.
 _TERMINATING_VERBS: Final = ("delete", "deletecollection", "get", "list", "watch")
 
 
@@ -76,10 +76,10 @@ class DefinitionController:
         found = dict(self._registry.machinery.revisions(GROUP, "v1", PLURAL))
         for name in self._known.keys() - found.keys():
             self._remove_versions(self._known.pop(name), frozenset())
-        # Names that a removed definition has freed may be wanted by others.
-        fresh = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
-        again = [name for name, known in self._known.items() if known.pending and term and name not in fresh]
-        for name in [*fresh, *again]:
+        # Retry pending definitions too, because a removed definition may have freed the names that they need.
+        changed = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
+        pending_names = [name for name, known in self._known.items() if known.pending and term and name not in changed]
+        for name in [*changed, *pending_names]:
             try:
                 self._reconcile_definition(name, term)
             except Exception as error:  # noqa: BLE001 - the other kinds must be served

@@ -12,19 +12,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr import _core
 from knarr.apiserver.encryption.state import KeyChange, Master, MasterProgress, State, encode
+from knarr.apiserver.local import Local
+from knarr.apiserver.options import Options
 from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import make_directory
-
-if TYPE_CHECKING:
-    from knarr.apiserver.local import Local
-    from knarr.apiserver.options import Options
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -38,14 +36,14 @@ _MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
 # All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
 # These paths may hold a copy of the store: leftovers of killed commands, and files that users may want to keep.
-_BACKUP_SCRATCH: Final = "run/snapshots"  # whoever makes a backup holds its lock
+_BACKUP_SCRATCH: Final = "run/snapshots"  # This directory is locked while a backup is written.
 _TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
 _KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backups/.*.tar.part")
 
 
 @contextmanager
 def translate_key_errors() -> Iterator[None]:
-    """Turns the errors of a start into OpenError."""
+    """Convert errors of the key file and the store to OpenError."""
     try:
         yield
     except KubeFileError as error:
@@ -138,7 +136,7 @@ class EncryptionManager:
         """Begin to encrypt. Returns False if that has happened before. Raises Conflict."""
         state = self._current_state()
         if state.key:
-            self._core.write({"change": encode(state.change)}, state.unchanged())  # so that all masters report anew
+            self._core.write({"change": encode(state.change)}, state.unchanged())  # Make all masters report again.
             return False
         if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
@@ -198,11 +196,8 @@ class EncryptionManager:
     def _key(self, key_id: str) -> Key:
         secret = self._core.key(key_id)
         if secret is None:
-            where = (
-                f"which is not in {self._file.path}"
-                if self._file.path.exists()
-                else f"but {self._file.path} is missing"
-            )
+            path = self._file.path
+            where = f"which is not in {path}" if path.exists() else f"but {path} is missing"
             raise KubeFileError(f"Secrets are encrypted with key {key_id}, {where}")
         return Key(secret)
 

@@ -79,12 +79,12 @@ class State:
         return self._records[name][1] if name in self._records else 0
 
     def unchanged(self) -> dict[str, int]:
-        """The condition for a write that was decided on this state."""
+        """Preconditions that make a write fail if the keyring or the change record has been modified."""
         return {name: self.revision(name) for name in ("keyring", "change")}
 
     @property
     def keyring(self) -> str:
-        """Identifies the keyring. Its revision would not do, because that may change in a move to etcd."""
+        """An id of the keyring that, unlike its revision, survives a migration to etcd."""
         return f"{self.key} with handover" if self.handover else self.key
 
     @property

@@ -51,7 +51,7 @@ class NodeList:
 
     def _read(self) -> None:
         began = time.thread_time()
-        # This master's own state is enough. So logs can be searched while the cluster has no leader.
+        # Read this master's local state, so that logs can be searched while the cluster has no leader.
         verb, query = "get" if self._only else "list", {"resourceVersion": "0"}
         found = self._local.request(verb, "", "v1", "nodes", name=self._only, query=query)
         nodes = [found] if self._only else found["items"]
@@ -89,7 +89,7 @@ async def read_node(
 
 
 def _current_tls(pki_dir: str | None) -> ssl.SSLContext:
-    """Creating a context blocks the loop of all searches, so it is reused until a certificate changes."""
+    """The TLS context for nodes. It is cached until a certificate changes, because creating it blocks the loop."""
     certificates = [Path(pki_dir, name).read_bytes() for name in ("ca.crt", "kubelet-client.crt")] if pki_dir else []
     return _cached_tls(pki_dir, *certificates)
 

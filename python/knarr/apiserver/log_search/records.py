@@ -69,10 +69,8 @@ def _encode(record: Record) -> bytes:
 
 
 class NodeDecoder:
-    """Splits a node's response into items. A node may speak only for itself, and only about what was authorized.
-
-    is_new: which lines to keep.
-    """
+    """Splits a node's response into items, and rejects lines of other nodes or outside the authorized scope.
+    Lines for which `is_new` returns False are skipped."""
 
     def __init__(self, node: str, query: LogQuery, is_new: Callable[[Record], bool] | None = None) -> None:
         self._node, self._system, self._is_new = node, query.system, is_new
@@ -85,7 +83,7 @@ class NodeDecoder:
         return len(self._rest)
 
     def feed(self, chunk: bytes) -> Iterator[Item]:
-        """Raises NodeError, after it has yielded the valid records."""
+        """Yield the items that this chunk completes. Raises NodeError at the first invalid record."""
         head, newline, rest = chunk.rpartition(b"\n")
         if newline:
             encoded, self._rest = b"".join((self._rest, head)).split(b"\n"), bytearray()

@@ -81,18 +81,18 @@ class _Client:
         self._query = VictoriaLogsQuery(query.compile(), query.node)
 
     async def pages(
-        self, start: int, stop: int, *, backwards: bool = False, size: int | None = None, among: str = ""
+        self, start: int, stop: int, *, backwards: bool = False, size: int | None = None, extra_filter: str = ""
     ) -> AsyncGenerator[list[Row], None]:
         """The matching lines from `start` to before `stop`, each page in the order of time and without duplicates.
 
-        size: the rows of the first page. among: a further filter.
+        `size` limits the rows of the first page.
         VictoriaLogs scans a query's whole time range, and sorts slowly. So the density of the last page decides the
         span of the next, and VictoriaLogs sorts only if that has too many rows.
         """
         span, size = stop - start, min(size or PAGE_ROWS_MAX, PAGE_ROWS_MAX)
         while start < stop:
             low, high = (max(start, stop - span), stop) if backwards else (start, min(stop, start + span))
-            selection = f"{among} {_time_filter(low, high)}"
+            selection = f"{extra_filter} {_time_filter(low, high)}"
             rows, fill = await self._fetch_page(selection, size)
             if fill >= 1:
                 rows, fill = await self._fetch_page(f"{selection} | sort by (_time){' desc' * backwards}", size)
@@ -101,7 +101,7 @@ class _Client:
                 first, last = rows[0][0], rows[-1][0]
                 if first == last:
                     low, high = last, last + 1
-                    rows, _ = await self._fetch_rows(f"{among} {_time_filter(low, high)}", math.inf)
+                    rows, _ = await self._fetch_rows(f"{extra_filter} {_time_filter(low, high)}", math.inf)
                 else:
                     low, high = (last + 1, high) if backwards else (low, last)
                     rows = [row for row in rows if row[0] != last]
@@ -172,7 +172,7 @@ class _Search:
 
     def __init__(self, client: _Client, query: LogQuery) -> None:
         self._client, self._query = client, query
-        self._shown: tuple[set[int], set[int]] = set(), set()  # the newer and the older half
+        self._seen_rows: tuple[set[int], set[int]] = set(), set()  # the newer and the older half
 
     async def run(self) -> AsyncGenerator[list[Row] | bytes, None]:
         """Lines, and encoded records of other kinds."""
@@ -195,9 +195,9 @@ class _Search:
                 changed = sorted(sent for sent, rows in batches.items() if rows != known.get(sent))
                 for index in range(0, len(changed), _BATCHES_PER_QUERY):
                     some = changed[index : index + _BATCHES_PER_QUERY]
-                    among = f"knarr.sent:>={some[0]} knarr.sent:in({','.join(map(str, some))})"
+                    extra_filter = f"knarr.sent:>={some[0]} knarr.sent:in({','.join(map(str, some))})"
                     async with aclosing(
-                        self._client.pages(*self._time_range(polled - _LATENESS_MAX), among=among)
+                        self._client.pages(*self._time_range(polled - _LATENESS_MAX), extra_filter=extra_filter)
                     ) as pages:
                         async for page in pages:
                             yield self._deduplicate(page)
@@ -237,17 +237,13 @@ class _Search:
                 yield page if first is None else [row for row in page if row[:3] >= first[:3]]
 
     def _deduplicate(self, rows: Iterable[Row]) -> list[Row]:
-        newer, older = self._shown
+        newer, older = self._seen_rows
         fresh = [row for row in rows if (key := hash(row[:3])) not in newer and key not in older]
         newer.update(hash(row[:3]) for row in fresh)
         if len(newer) > _SHOWN_MAX:
-            self._shown = set(), newer
+            self._seen_rows = set(), newer
         return fresh
 
 
 def _time_filter(start: int, stop: int) -> str:
-    return f"_time:[{_format_time(start)}, {_format_time(stop)})"
-
-
-def _format_time(nanoseconds: int) -> str:
-    return format_nanoseconds(nanoseconds)
+    return f"_time:[{format_nanoseconds(start)}, {format_nanoseconds(stop)})"

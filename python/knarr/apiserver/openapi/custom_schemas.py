@@ -63,7 +63,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
     """The schemas of a kind and of its lists, by name, for OpenAPI `version` 2 or 3. kind: its document."""
     prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
 
-    def named(of: str) -> Object:
+    def extensions(of: str) -> Object:
         gvk = {"group": kind["group"], "kind": of, "version": kind["version"]}
         fields = [{"fieldPath": one["field"]} for one in kind["selectable"] if not _is_hidden(one)]
         return {"x-kubernetes-group-version-kind": [gvk]} | (
@@ -83,13 +83,16 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
     )
     items = {"description": doc, "type": "array", "items": {"$ref": prefix + schema_name(kind)}}
     metadata = _ref(version, prefix, "ListMeta", _descriptions()["list"])
-    many: Object = {
+    list_schema: Object = {
         "description": f"{list_kind(kind)} is a list of {kind['kind']}",
         "type": "object",
         "required": ["items"],
         "properties": _common_properties(version, prefix) | {"items": items, "metadata": metadata},
     }
-    return {schema_name(kind): one | named(kind["kind"]), list_name(kind): many | named(list_kind(kind))}
+    return {
+        schema_name(kind): one | extensions(kind["kind"]),
+        list_name(kind): list_schema | extensions(list_kind(kind)),
+    }
 
 
 def _is_hidden(selectable: Mapping[str, Any]) -> bool:

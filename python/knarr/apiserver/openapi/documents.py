@@ -15,15 +15,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from knarr.apiserver.discovery import GroupVersion, group_version
+from knarr.apiserver.discovery import GroupVersion, Kind, group_version
 from knarr.apiserver.openapi import custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
+from knarr.apiserver.openapi.custom_schemas import META
 from knarr.apiserver.openapi.type_tables import load_type_table
 from knarr.kits.objects import Object
 
-Kind = Mapping[str, Any]
-
-META = "io.k8s.apimachinery.pkg.apis.meta.v1."
 SECURITY = {
     "BearerToken": {
         "type": "apiKey",
@@ -33,14 +31,13 @@ SECURITY = {
     }
 }
 
-# Types that are a single JSON value; the tables treat them as shapes. Their v3 forms are in `scalar`.
+# Types that are a single JSON value; the tables treat them as shapes. Their v3 forms are in `scalar_schema`.
 SCALARS: dict[str, tuple[str, Object]] = {
     "Time": (
         META + "Time",
         {
             "description": "Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  "
-            "Wrappers are provided "
-            "for many of the factory methods that the time package offers.",
+            "Wrappers are provided for many of the factory methods that the time package offers.",
             "type": "string",
             "format": "date-time",
         },
@@ -57,10 +54,8 @@ SCALARS: dict[str, tuple[str, Object]] = {
         "io.k8s.apimachinery.pkg.api.resource.Quantity",
         {
             "description": "Quantity is a fixed-point representation of a number: a decimal number with an optional "
-            "suffix, binary "
-            "(Ki, Mi, Gi, Ti, Pi, Ei), decimal (n, u, m, k, M, G, T, P, E) or an exponent (e3). It "
-            "has at most 3 decimal places and is "
-            "at most 2^63-1.",
+            "suffix, binary (Ki, Mi, Gi, Ti, Pi, Ei), decimal (n, u, m, k, M, G, T, P, E) or an exponent (e3). It "
+            "has at most 3 decimal places and is at most 2^63-1.",
             "type": "string",
         },
     ),
@@ -68,10 +63,8 @@ SCALARS: dict[str, tuple[str, Object]] = {
         "io.k8s.apimachinery.pkg.util.intstr.IntOrString",
         {
             "description": "IntOrString is a type that can hold an int32 or a string.  When used in JSON or YAML "
-            "marshalling and "
-            "unmarshalling, it produces or consumes the inner type.  This allows you to have, for "
-            "example, a JSON field that can accept "
-            "a name or number.",
+            "marshalling and unmarshalling, it produces or consumes the inner type.  This allows you to have, for "
+            "example, a JSON field that can accept a name or number.",
             "type": "string",
             "format": "int-or-string",
         },
@@ -114,9 +107,7 @@ class OpenApi:
 
 
 class Schemas:
-    """Schemas by type name, for OpenAPI `version` 2 or 3. kinds: their group, version and kind are added to the schema
-    of their type.
-    """
+    """Builds the schemas of types, for OpenAPI `version` 2 or 3. The types of `kinds` are tagged with their GVK."""
 
     def __init__(
         self, version: int, kinds: Iterable[Kind], types: Sequence[Object], descriptions: Mapping[str, Object]
@@ -136,7 +127,7 @@ class Schemas:
         for name in ("DeleteOptions", "Status", "WatchEvent"):
             self.gvks.setdefault(META + name, [{"group": "", "kind": name, "version": "v1"}])
 
-    def closure(self, names: Iterable[str]) -> list[str]:
+    def reachable_types(self, names: Iterable[str]) -> list[str]:
         """These types and all types that they contain, by name."""
         found: set[str] = set()
         waiting = [n for n in names if n in self.by_name]
@@ -155,9 +146,12 @@ class Schemas:
 
     def schemas(self, names: Iterable[str]) -> Object:
         scalars = {name: schema for name, schema in SCALARS.values()}
-        return {n: self.scalar(n, scalars[n]) if n in scalars else self.type_schema(n) for n in self.closure(names)}
+        return {
+            n: self.scalar_schema(n, scalars[n]) if n in scalars else self.type_schema(n)
+            for n in self.reachable_types(names)
+        }
 
-    def scalar(self, name: str, schema: Object) -> Object:
+    def scalar_schema(self, name: str, schema: Object) -> Object:
         # v3 can express that a value has one of two types.
         either = {"IntOrString": ("integer", "string"), "Quantity": ("string", "number")}.get(name.rsplit(".", 1)[1])
         if self.version == 3 and either:
@@ -214,9 +208,9 @@ class Schemas:
 
     def shape(self, shape: str, described: bool = False) -> Object:
         if shape.startswith("[]"):
-            return {"type": "array", "items": self.element(shape[2:])}
+            return {"type": "array", "items": self.element_schema(shape[2:])}
         if shape.startswith("{}"):
-            return {"type": "object", "additionalProperties": self.element(shape[2:])}
+            return {"type": "object", "additionalProperties": self.element_schema(shape[2:])}
         if shape in PRIMITIVES:
             return dict(PRIMITIVES[shape])
         name = SCALARS[shape][0] if shape in SCALARS else self.types[int(shape.split("#")[1])]["n"]
@@ -224,7 +218,7 @@ class Schemas:
         # In v3, a $ref must be the only key.
         return {"allOf": [ref]} if self.version == 3 and described else ref
 
-    def element(self, shape: str) -> Object:
+    def element_schema(self, shape: str) -> Object:
         out = self.shape(shape)
         if self.version == 2:
             return out
@@ -252,13 +246,13 @@ def root_types(kinds: Iterable[Kind]) -> Iterator[str]:
             yield openapi_paths.body_type(kind, sub)
 
 
+@dataclass
 class BuiltInDocuments:
     """The documents of the built-in kinds, built at their first request. `v2` holds the paths and the definitions
     without their braces, so that those of custom kinds can be appended."""
 
-    def __init__(self, kinds: Sequence[Kind], info: Object) -> None:
-        self.kinds = kinds
-        self.info = info
+    kinds: Sequence[Kind]
+    info: Object
 
     @cached_property
     def v3(self) -> dict[str, bytes]:
@@ -275,7 +269,7 @@ class BuiltInDocuments:
         return out
 
     @cached_property
-    def shared(self) -> Object:
+    def common_schemas(self) -> Object:
         """The v3 schemas that the operations of custom kinds need."""
         made = Schemas(3, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
         return made.schemas(COMMON_TYPES)
@@ -305,7 +299,7 @@ class CustomDocuments:
         self.kinds = kinds
         self._schema_of = schema_of
 
-    def make(self, version: int) -> Object:
+    def build(self, version: int) -> Object:
         """Build the paths and schemas."""
         made: dict[str, Object] = {}
         for kind in self.kinds:
@@ -316,12 +310,12 @@ class CustomDocuments:
 
     @cached_property
     def v2(self) -> tuple[bytes, bytes]:
-        made = self.make(2)
+        made = self.build(2)
         return encode(made["paths"])[1:-1], encode(made["definitions"])[1:-1]
 
     @cached_property
     def v2_protobuf(self) -> bytes:
-        return gnostic.encode(self.make(2))
+        return gnostic.encode(self.build(2))
 
 
 def group_versions(kinds: Iterable[Kind]) -> dict[str, list[Kind]]:
@@ -373,13 +367,13 @@ class Documents:
         if path not in self.custom:
             return self.built_in.v3.get(path)
         if path not in self._v3:
-            made = self.custom[path].make(3)
+            made = self.custom[path].build(3)
             own = self.built_in.v3.get(path)
             document: Object = (
                 json.loads(own) if own else {"openapi": "3.0.0", "info": self.info, "paths": {}, "components": {}}
             )
             components = document["components"]
-            components["schemas"] = components.get("schemas", {}) | self.built_in.shared | made["definitions"]
+            components["schemas"] = components.get("schemas", {}) | self.built_in.common_schemas | made["definitions"]
             components["securitySchemes"] = SECURITY
             self._v3[path] = encode(document | {"paths": document["paths"] | made["paths"]})
         return self._v3[path]

@@ -143,7 +143,7 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
 
 
 def _encode_parameter(value: Any) -> bytes:
-    """ParametersItem > Parameter > one of the three kinds of parameters."""
+    """Encode a body, query or path parameter, wrapped in the messages Parameter and ParametersItem."""
     where = value["in"]
     if where == "body":
         parameter = encode_delimited(1, encode_message("BodyParameter", value))
@@ -201,16 +201,15 @@ def _encode_field(number: int, form: str, value: Any) -> bytes:
         return encode_varint(number << 3 | 1) + struct.pack("<d", value)
     if form.startswith("map:"):
         inner = form.removeprefix("map:")
-        encode = CUSTOM_ENCODERS.get(inner) or (lambda v: encode_message(inner, v))
-        return encode_delimited(
-            number, b"".join(encode_delimited(1, _named_value(name, encode(v))) for name, v in value.items())
-        )
-    encode = CUSTOM_ENCODERS.get(form) or (lambda v: encode_message(form, v))
-    return encode_delimited(number, encode(value))
+        entries = (_named_value(name, encode_message(inner, each)) for name, each in value.items())
+        return encode_delimited(number, b"".join(encode_delimited(1, entry) for entry in entries))
+    return encode_delimited(number, encode_message(form, value))
 
 
-def encode_message(name: str, value: Mapping[str, Any]) -> bytes:
-    """One message. Raises ValueError for a key that is not in the table, so that nothing is omitted silently."""
+def encode_message(name: str, value: Any) -> bytes:
+    """Raises ValueError for a key that is not in the table, so that nothing is omitted silently."""
+    if name in CUSTOM_ENCODERS:
+        return CUSTOM_ENCODERS[name](value)
     fields = MESSAGES[name]
     out = []
     for key, part in value.items():

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
-from knarr.apiserver.discovery import group_version
+from knarr.apiserver.discovery import Kind, group_version
+from knarr.apiserver.openapi.custom_schemas import META
 from knarr.kits.objects import Object
 
-Kind = Mapping[str, Any]
-
-META = "io.k8s.apimachinery.pkg.apis.meta.v1."
 MEDIA = ("application/json", "application/vnd.kubernetes.protobuf", "application/yaml")
 STREAMS = ("application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch")
 PATCHES = (
@@ -69,6 +67,30 @@ WRITE = ("dryRun", "fieldManager", "fieldValidation")
 DELETE = ("dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy")
 DELETE_MANY = tuple(sorted({*DELETE, *LIST} - {"allowWatchBookmarks", "watch"}))
 
+_STATUS_TEXTS = {"200": "OK", "201": "Created", "202": "Accepted"}
+
+
+class _Verb(NamedTuple):
+    """How the operations of an API verb are described."""
+
+    method: str
+    action: str  # The value of x-kubernetes-action.
+    id_prefix: str
+    summary: str  # The first words of the description.
+    codes: tuple[str, ...] = ("200",)
+    query: tuple[str, ...] = ()
+
+
+_VERBS = {
+    "list": _Verb("get", "list", "list", "list or watch", query=LIST),
+    "create": _Verb("post", "post", "create", "create", ("200", "201", "202"), WRITE),
+    "deletecollection": _Verb("delete", "deletecollection", "delete", "delete", query=DELETE_MANY),
+    "get": _Verb("get", "get", "read", "read"),
+    "update": _Verb("put", "put", "replace", "replace", ("200", "201"), WRITE),
+    "delete": _Verb("delete", "delete", "delete", "delete", ("200", "202"), DELETE),
+    "patch": _Verb("patch", "patch", "patch", "partially update", ("200", "201"), (*WRITE, "force")),
+}
+
 
 def body_type(kind: Kind, sub: Mapping[str, Any]) -> str:
     """The type of a subresource's body: the parent's, or that of the kind it names."""
@@ -114,150 +136,86 @@ class OperationBuilder:
             return {"description": description, "schema": schema}
         return {"description": description, "content": {m: {"schema": schema} for m in media}}
 
-    def operation(
-        self,
-        action: str,
-        gvk: Object,
-        operation_id: str,
-        text: str,
-        answer: str,
-        codes: Mapping[str, str],
-        query: Iterable[str] = (),
-        body: str = "",
-    ) -> Object:
-        """Build one operation. `action` is `get`, `list`, `post` and so on. `answer` and `body` are type names."""
+    def operation(self, verb: str, gvk: Object, type_name: str, id_suffix: str, subject: str) -> Object:
+        """Build the operation for a verb, keyed by its HTTP method. `subject` ends its description."""
+        method, action, id_prefix, summary, codes, query = _VERBS[verb]
+        body = {"get": "", "delete": META + "DeleteOptions", "patch": META + "Patch"}.get(method, type_name)
+        result = META + "Status" if method == "delete" else type_name + "List" if verb == "list" else type_name
         media = self.media
         if action == "list" and media is MEDIA:
             media += STREAMS
         group, version = gvk["group"], gvk["version"]
         tag = f"{group.split('.')[0] if group else 'core'}_{version}"
-        out: Object = {"tags": [tag], "description": text, "operationId": operation_id}
+        out: Object = {"tags": [tag], "description": f"{summary} {subject}", "operationId": id_prefix + id_suffix}
         parameters = [self.parameter(name) for name in query]
         consumed = sorted(self.patches) if action == "patch" else ["*/*"]
-        required = action in ("post", "put", "patch")
+        required = {"required": True} if action in ("post", "put", "patch") else {}
         schema = self.schema(body) if body else None
         if self.version == 2:
             out |= {"consumes": consumed, "produces": list(media), "schemes": ["https"]}
             if schema:
-                parameters.insert(
-                    0, {"name": "body", "in": "body", "schema": schema} | ({"required": True} if required else {})
-                )
+                parameters.insert(0, {"name": "body", "in": "body", "schema": schema} | required)
         elif schema:
-            out["requestBody"] = {"content": {m: {"schema": schema} for m in consumed}} | (
-                {"required": True} if required else {}
-            )
+            out["requestBody"] = {"content": {m: {"schema": schema} for m in consumed}} | required
         if parameters:
             out["parameters"] = parameters
-        out["responses"] = {code: self.response(says, answer, media) for code, says in codes.items()}
+        out["responses"] = {code: self.response(_STATUS_TEXTS[code], result, media) for code in codes}
         out["responses"]["401"] = {"description": "Unauthorized"}
-        return out | {"x-kubernetes-action": action, "x-kubernetes-group-version-kind": gvk}
+        return {method: out | {"x-kubernetes-action": action, "x-kubernetes-group-version-kind": gvk}}
 
 
 def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Object:
     """The sorted `paths` object. `known` has the names of the types with a schema."""
-    writers = {custom: OperationBuilder(version, known, custom) for custom in (False, True)}
+    builders = {custom: OperationBuilder(version, known, custom) for custom in (False, True)}
     out: Object = {}
     for kind in kinds:
-        _add_kind_paths(writers["custom" in kind], kind, out)
+        _add_kind_paths(builders["custom" in kind], kind, out)
     return dict(sorted(out.items()))
 
 
-def _add_kind_paths(writer: OperationBuilder, kind: Kind, out: Object) -> None:
+def _add_kind_paths(builder: OperationBuilder, kind: Kind, out: Object) -> None:
     group, version, name = kind["group"], kind["version"], kind["kind"]
     root = f"/apis/{group_version(group, version)}" if group else f"/api/{version}"
-    family = _camel_case((group or "core").removesuffix(".k8s.io").removesuffix(".authorization")) + _camel_case(
-        version
-    )
+    short_group = (group or "core").removesuffix(".k8s.io").removesuffix(".authorization")
+    family = _camel_case(short_group) + _camel_case(version)
     scope = "Namespaced" if kind["namespaced"] else ""
     gvk = {"group": group, "version": version, "kind": name}
-    of = str(kind["type"])
-    verbs = set(kind["verbs"])
-    pretty = writer.parameter("pretty")
-    namespace = writer.parameter("namespace", "path", "object name and auth scope, such as for teams and projects")
+    pretty = builder.parameter("pretty")
+    namespace = builder.parameter("namespace", "path", "object name and auth scope, such as for teams and projects")
     base = [namespace, pretty] if kind["namespaced"] else [pretty]
     plural = kind["plural"]
     collection = f"{root}/namespaces/{{namespace}}/{plural}" if kind["namespaced"] else f"{root}/{plural}"
 
-    def make(action: str, word: str, text: str, answer: str, codes: Mapping[str, str], **more: Any) -> Object:
-        return writer.operation(action, gvk, word, text, answer, codes, **more)
+    def operation(verb: str, subject: str, id_suffix: str = scope + name) -> Object:
+        return builder.operation(verb, gvk, kind["type"], family + id_suffix, subject) if verb in kind["verbs"] else {}
 
-    ok, stored = {"200": "OK"}, {"200": "OK", "201": "Created"}
-    deleted = {"200": "OK", "202": "Accepted"}
-    options = META + "DeleteOptions"
-    item: Object = {}
-    if "list" in verbs:
-        text = f"list or watch objects of kind {name}"
-        item["get"] = make("list", f"list{family}{scope}{name}", text, of + "List", ok, query=LIST)
-    if "create" in verbs:
-        codes = {**stored, "202": "Accepted"}
-        item["post"] = make("post", f"create{family}{scope}{name}", f"create a {name}", of, codes, query=WRITE, body=of)
-    if "deletecollection" in verbs:
-        word = f"delete{family}Collection{scope}{name}"
-        answer = META + "Status"
-        item["delete"] = make(
-            "deletecollection", word, f"delete collection of {name}", answer, ok, query=DELETE_MANY, body=options
-        )
+    item = operation("list", f"objects of kind {name}") | operation("create", f"a {name}")
+    item |= operation("deletecollection", f"collection of {name}", f"Collection{scope}{name}")
     if item:
         out[collection] = item | {"parameters": base}
-    if kind["namespaced"] and "list" in verbs:
-        word = f"list{family}{name}ForAllNamespaces"
-        everywhere = make("list", word, f"list or watch objects of kind {name}", of + "List", ok, query=LIST)
-        out[f"{root}/{plural}"] = {"get": everywhere, "parameters": [pretty]}
-    named = [writer.parameter("name", "path", f"name of the {name}"), *base]
-    one: Object = {}
-    if "get" in verbs:
-        one["get"] = make("get", f"read{family}{scope}{name}", f"read the specified {name}", of, ok)
-    if "update" in verbs:
-        one["put"] = make(
-            "put", f"replace{family}{scope}{name}", f"replace the specified {name}", of, stored, query=WRITE, body=of
-        )
-    if "delete" in verbs:
-        answer = META + "Status"
-        one["delete"] = make(
-            "delete", f"delete{family}{scope}{name}", f"delete a {name}", answer, deleted, query=DELETE, body=options
-        )
-    if "patch" in verbs:
-        text = f"partially update the specified {name}"
-        one["patch"] = make(
-            "patch", f"patch{family}{scope}{name}", text, of, stored, query=(*WRITE, "force"), body=META + "Patch"
-        )
-    if one:
-        out[f"{collection}/{{name}}"] = one | {"parameters": named}
+    if kind["namespaced"] and (item := operation("list", f"objects of kind {name}", f"{name}ForAllNamespaces")):
+        out[f"{root}/{plural}"] = item | {"parameters": [pretty]}
+    named = [builder.parameter("name", "path", f"name of the {name}"), *base]
+    item = {}
+    for verb in ("get", "update", "delete", "patch"):
+        item |= operation(verb, f"a {name}" if verb == "delete" else f"the specified {name}")
+    if item:
+        out[f"{collection}/{{name}}"] = item | {"parameters": named}
     for sub in kind.get("subresources") or ():
-        out[f"{collection}/{{name}}/{sub['name']}"] = _subresource_operations(writer, kind, sub, family, scope) | {
-            "parameters": named
-        }
+        item = _subresource_operations(builder, kind, sub, family + scope)
+        out[f"{collection}/{{name}}/{sub['name']}"] = item | {"parameters": named}
 
 
-def _subresource_operations(
-    writer: OperationBuilder, kind: Kind, sub: Mapping[str, Any], family: str, scope: str
-) -> Object:
-    name, of = kind["kind"], body_type(kind, sub)
-    own = bool(sub.get("kind")) and sub["kind"] != name
+def _subresource_operations(builder: OperationBuilder, kind: Kind, sub: Mapping[str, Any], id_scope: str) -> Object:
+    name = kind["kind"]
+    has_own_kind = bool(sub.get("kind")) and sub["kind"] != name
     gvk = {
-        "group": (sub.get("group") or "") if own else kind["group"],
-        "version": (sub.get("version") or kind["version"]) if own else kind["version"],
-        "kind": sub["kind"] if own else name,
+        "group": (sub.get("group") or "") if has_own_kind else kind["group"],
+        "version": (sub.get("version") or kind["version"]) if has_own_kind else kind["version"],
+        "kind": sub["kind"] if has_own_kind else name,
     }
-    word = f"{scope}{name}{_camel_case(sub['name'])}"
-    of_what = f"{sub['name']} of the specified {name}"
-    stored = {"200": "OK", "201": "Created"}
+    id_suffix = id_scope + name + _camel_case(sub["name"])
     out: Object = {}
-    for verb in sorted(sub["verbs"]):
-        if verb == "get":
-            out["get"] = writer.operation("get", gvk, f"read{family}{word}", f"read {of_what}", of, {"200": "OK"})
-        elif verb == "create":
-            codes = {**stored, "202": "Accepted"}
-            out["post"] = writer.operation(
-                "post", gvk, f"create{family}{word}", f"create {of_what}", of, codes, WRITE, of
-            )
-        elif verb == "update":
-            out["put"] = writer.operation(
-                "put", gvk, f"replace{family}{word}", f"replace {of_what}", of, stored, WRITE, of
-            )
-        elif verb == "patch":
-            text, query = f"partially update {of_what}", (*WRITE, "force")
-            out["patch"] = writer.operation(
-                "patch", gvk, f"patch{family}{word}", text, of, stored, query, META + "Patch"
-            )
+    for verb in sorted({"create", "get", "patch", "update"}.intersection(sub["verbs"])):
+        out |= builder.operation(verb, gvk, body_type(kind, sub), id_suffix, f"{sub['name']} of the specified {name}")
     return out

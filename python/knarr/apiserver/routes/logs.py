@@ -14,7 +14,7 @@ def search(context: RouteContext, request: Request) -> StreamedResponse:
         query = LogQuery.parse(request.query_pairs)
     except ValueError as error:
         raise StatusError.bad_request(str(error)) from None
-    from knarr.apiserver.log_search.start import start  # it loads aiohttp, which most servers never need
+    from knarr.apiserver.log_search.start import start  # Imported late: it loads aiohttp, which is rarely needed.
 
     return start(context, query)
 

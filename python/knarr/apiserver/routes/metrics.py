@@ -60,34 +60,36 @@ def _selector_params(request: Request) -> dict[str, str]:
 
 def _node_metrics(context: RouteContext, listed: list[Object]) -> Iterator[Object]:
     used = context.usage.of(each for each in listed if not is_hollow(each))
-    spent: dict[str, list[ResourceUsage]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
-    if spent:
-        query = {} if len(spent) > 1 else {"fieldSelector": f"spec.nodeName={next(iter(spent))}"}
+    hollow_usages: dict[str, list[ResourceUsage]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
+    if hollow_usages:
+        query = {} if len(hollow_usages) > 1 else {"fieldSelector": f"spec.nodeName={next(iter(hollow_usages))}"}
         for running in list_running(context.local, "", query):
-            if running.node in spent:
-                spent[running.node] += [hollow_usage(running.annotations)] * len(running.containers)
+            if running.node in hollow_usages:
+                hollow_usages[running.node] += [hollow_usage(running.annotations)] * len(running.containers)
     for each in listed:
         name = each["metadata"]["name"]
-        if name in spent:
-            total = ResourceUsage(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
+        if name in hollow_usages:
+            total = ResourceUsage(
+                sum(use.cpu for use in hollow_usages[name]), sum(use.memory for use in hollow_usages[name])
+            )
             yield _common_fields(each["metadata"]) | {"usage": _format_usage(total)}
         elif name in used and (use := used[name].node) is not None:
             yield _common_fields(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}
 
 
 def _pod_metrics(context: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
-    where = {each["metadata"]["name"]: each for each in _nodes_by_name(context, {each.node for each in listed})}
-    used = context.usage.of(each for each in where.values() if not is_hollow(each))
+    nodes_by_name = {each["metadata"]["name"]: each for each in _nodes_by_name(context, {each.node for each in listed})}
+    used = context.usage.of(each for each in nodes_by_name.values() if not is_hollow(each))
     for each in listed:
-        on = where.get(each.node)
-        if on is None or not each.containers:
+        node = nodes_by_name.get(each.node)
+        if node is None or not each.containers:
             continue
-        if is_hollow(on):
+        if is_hollow(node):
             containers = [
                 {"name": name, "usage": _format_usage(hollow_usage(each.annotations))} for name in each.containers
             ]
             yield _common_fields(_metadata(each)) | {"containers": containers}
-        elif (figures := used.get(on["metadata"]["name"])) and (found := _real_pod_metrics(each, figures)):
+        elif (node_usage := used.get(node["metadata"]["name"])) and (found := _real_pod_metrics(each, node_usage)):
             yield found
 
 
@@ -99,13 +101,13 @@ def _nodes_by_name(context: RouteContext, names: set[str]) -> list[Object]:
     return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
-def _real_pod_metrics(pod: RunningPod, figures: NodeUsage) -> Object | None:
+def _real_pod_metrics(pod: RunningPod, node_usage: NodeUsage) -> Object | None:
     """The metrics of a pod's running containers; None if one of them has none yet."""
     keys = [(pod.namespace, pod.name, name) for name in pod.containers]
-    if any(key not in figures.used for key in keys):
+    if any(key not in node_usage.used for key in keys):
         return None
-    containers = [{"name": key[2], "usage": _format_usage(figures.used[key])} for key in keys]
-    return _common_fields(_metadata(pod), figures.window(keys)) | {"containers": containers}
+    containers = [{"name": key[2], "usage": _format_usage(node_usage.used[key])} for key in keys]
+    return _common_fields(_metadata(pod), node_usage.window(keys)) | {"containers": containers}
 
 
 def _metadata(pod: RunningPod) -> Object:
