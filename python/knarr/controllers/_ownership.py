@@ -6,27 +6,19 @@ Source: kubernetes `pkg/controller/controller_ref_manager.go`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Resource
+from knarr.controllers._plans import Row
 from knarr.controllers.runtime.declare import Identity, Outdated, Question, Views
-
-
-class Row(Protocol):
-    @property
-    def namespace(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def uid(self) -> str: ...
-
+from knarr.controllers.runtime.wakes import SelectedBy
 
 R = TypeVar("R", bound=Row)
 
 
 def in_same_namespace(owner: Row, rows: Iterable[R]) -> list[R]:
-    """The rows in the owner's namespace. An object in any other can name its uid too, but does not belong to it."""
+    """The rows in the owner's namespace. Objects elsewhere may refer to the owner, but it does not own them."""
     return [row for row in rows if row.namespace == owner.namespace]
 
 
@@ -54,3 +46,8 @@ def confirm_adoptable(views: Views, resource: Resource, owner: Row, orphans: Ite
     if found["metadata"]["uid"] != owner.uid or found["metadata"].get("deletionTimestamp"):
         raise Outdated
     return rows
+
+
+def possible_adopters(owner: type[Row]) -> SelectedBy:
+    """Wakes the owners whose selector matches an object without a controller."""
+    return SelectedBy(owner, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences"))

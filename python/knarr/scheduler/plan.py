@@ -17,16 +17,12 @@ class Evicted(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Plan(Sequence["str | None"]):
-    """The node of each pod, or None, in the order in which the pods were given.
+    """The node of each pod, or None, in the order in which the pods were given."""
 
-    pods: (namespace, name). positions: for each pod the index of its node in `nodes`, or -1; 32-bit integers, which
-    `numpy.asarray` does not copy. reasons: why a pod has no node, by the pod's index.
-    """
-
-    pods: list[tuple[str, str]]
+    pods: list[tuple[str, str]]  # Each pod's namespace and name.
     nodes: list[str]
-    positions: memoryview
-    reasons: dict[int, str]
+    positions: memoryview  # Each pod's index into `nodes`, or -1, as int32. `numpy.asarray` does not copy it.
+    reasons: dict[int, str]  # Why a pod has no node, by the pod's index.
     evicted: list[Evicted]
 
     def __len__(self) -> int:
@@ -49,11 +45,10 @@ class Plan(Sequence["str | None"]):
 
 
 class Report(NamedTuple):
-    """The results for one node. reasons: why it did not fit. scores: by plugin, weighted. Both are empty if the
-    node was not examined, because enough others had been found."""
+    """The results for one node. They are empty if it was skipped, because enough other nodes had been found."""
 
-    reasons: list[str]
-    scores: dict[str, int]
+    reasons: list[str]  # Why the pod does not fit.
+    scores: dict[str, int]  # The weighted score of each plugin.
 
     @property
     def total(self) -> int:
@@ -62,12 +57,8 @@ class Report(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """The details of one pod's scheduling decision.
+    """The details of one pod's scheduling decision."""
 
-    node: the chosen node, or None if no node fits; `reason` then says why.
-    nodes: the results for each node.
-    """
-
-    node: str | None
-    reason: str
+    node: str | None  # The chosen node, if any fits.
+    reason: str  # Why no node fits.
     nodes: dict[str, Report]

@@ -57,30 +57,30 @@ class PluginRunner:
         self._plugin = plugin
         self._running: threading.Thread | None = None
 
-    def ask(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[PluginResult]:
+    def evaluate(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[PluginResult]:
         """Run the plugin on the pods that it concerns. In `nodes`, None stands for a removed node."""
         present = [index for index, node in enumerate(nodes) if node is not None]
         shown = [nodes[index] for index in present]
 
-        def work(numbers: list[int]) -> PluginResult:
-            plugin, asked = self._plugin, [pods[number] for number in numbers]
+        def work(indexes: list[int]) -> PluginResult:
+            plugin, asked = self._plugin, [pods[number] for number in indexes]
             fits = _encode_table(plugin.filter(asked, shown), len(asked), present, len(nodes), _encode_fit)
             scores = _encode_table(plugin.score(asked, shown), len(asked), present, len(nodes), _encode_score)
-            return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, numbers, fits, scores
+            return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, indexes, fits, scores
 
-        def failed(numbers: list[int], why: str) -> PluginResult:
-            return self._plugin.name, f"{self._plugin.name} {why}", 0, numbers, bytes(len(numbers) * len(nodes)), b""
+        def failed(indexes: list[int], why: str) -> PluginResult:
+            return self._plugin.name, f"{self._plugin.name} {why}", 0, indexes, bytes(len(indexes) * len(nodes)), b""
 
-        def attempt(numbers: list[int]) -> Iterator[PluginResult]:
+        def attempt(indexes: list[int]) -> Iterator[PluginResult]:
             try:
-                yield self._run_with_timeout(lambda: work(numbers))
+                yield self._run_with_timeout(lambda: work(indexes))
             except _PluginTimeout:
-                yield failed(numbers, f"did not return within {self._plugin.timeout:g} s")
+                yield failed(indexes, f"did not return within {self._plugin.timeout:g} s")
             except Exception as error:  # noqa: BLE001 - whatever the user's code raises
-                if len(numbers) == 1:
-                    yield failed(numbers, f"raised {type(error).__name__}: {error}")
+                if len(indexes) == 1:
+                    yield failed(indexes, f"raised {type(error).__name__}: {error}")
                 else:
-                    for number in numbers:
+                    for number in indexes:
                         yield from attempt([number])
 
         concerned = []

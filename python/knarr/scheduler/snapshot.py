@@ -51,7 +51,7 @@ class Snapshot:
             self._core = create_with_config(configuration, lambda text: Core(_decoder(), seed, text), warnings.warn)
         except ValueError as error:
             raise InputError(str(error)) from None
-        self._callers = [PluginRunner(plugin) for plugin in plugins]
+        self._runners = [PluginRunner(plugin) for plugin in plugins]
         self._pods: dict[tuple[str, str], Any] = {}  # filled only if there are plugins
         self._nodes: dict[str, Any] = {}
         self._priorities = Priorities()
@@ -96,14 +96,14 @@ class Snapshot:
             return self._decide_replicas(pods, cpu, memory)
         if pods is None:
             names = self.waiting
-            objects = [self._pods[name] for name in names] if self._callers else []
+            objects = [self._pods[name] for name in names] if self._runners else []
             return self._decide_in_batches(
                 names, objects, range(len(names)), lambda part, given: self._core.decide_waiting(len(part), given)
             )
         objects = self._new_pods(_read_objects(pods))
         names = [_namespaced_name(pod) for pod in objects]
         order: Sequence[int] = range(len(names))
-        if self._callers:
+        if self._runners:
             taken = (self._pods.keys() - set(self.waiting)) & set(names)
             if taken or len(set(names)) < len(names):
                 raise ValueError(f"there are two pods of the same name: {', '.join(map('/'.join, sorted(taken)))}")
@@ -146,14 +146,14 @@ class Snapshot:
         evicted: list[Evicted] = []
         nodes, end = self._core.nodes(), 0
         while end < len(names):
-            start, end = end, min(end + _BATCH, len(names)) if self._callers else len(names)
+            start, end = end, min(end + _BATCH, len(names)) if self._runners else len(names)
             while end < len(names) and _pod_group(objects[order[end]]) == _pod_group(objects[order[end - 1]]) != "":
                 end += 1  # the pods of a group stay together
             part = order[start:end]
             given: list[PluginResult] = []
-            for caller in self._callers:
+            for runner in self._runners:
                 asked = [objects[index] for index in part]
-                given += caller.ask(asked, [self._nodes.get(name) for name in nodes])
+                given += runner.evaluate(asked, [self._nodes.get(name) for name in nodes])
             made, why, gone = decide(part, given)
             for index, position in zip(part, memoryview(made).cast("i"), strict=True):
                 positions[index] = position
@@ -166,7 +166,7 @@ class Snapshot:
     def _decide_replicas(self, pod: Any, cpu: Any, memory: Any) -> Plan:
         if not isinstance(pod, Mapping) or pod.get("kind", "Pod") != "Pod" or cpu is None or memory is None:
             raise TypeError("cpu and memory are given together, with one Pod")
-        if self._callers:
+        if self._runners:
             raise ValueError("plugins need a Pod object for each pod, not cpu and memory")
         made, reasons, gone = self._core.decide_alike(
             self._priorities.resolve(dict(pod)), _pack_int64(cpu), _pack_int64(memory)
@@ -200,7 +200,7 @@ class Snapshot:
         """Simulate adding objects and draining or removing nodes, without changing the snapshot. Return the plan for
         all pods that would then need a node, including pending pods. Raises ValueError for an unknown node."""
         other = object.__new__(Snapshot)
-        other._core, other._callers = self._core.fork(), self._callers
+        other._core, other._runners = self._core.fork(), self._runners
         other._pods, other._nodes = dict(self._pods), dict(self._nodes)
         other._priorities = self._priorities
         added = _read_objects(add, typed=True)
@@ -219,7 +219,7 @@ class Snapshot:
         found = [self._priorities.resolve(item) for item in objects]
         self._core.put(found)
         self._nodes.update((_namespaced_name(item)[1], item) for item in found if item.get("kind") == "Node")
-        if self._callers:
+        if self._runners:
             self._pods.update((_namespaced_name(item), item) for item in found if item.get("kind") == "Pod")
 
 

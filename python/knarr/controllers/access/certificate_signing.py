@@ -25,6 +25,7 @@ from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
+_SIGNERS_RULE: Final = {"apiGroups": ["certificates.k8s.io"], "resources": ["signers"]}
 _DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
 _PENDING_MAX: Final = timedelta(hours=24)
 _REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
@@ -111,18 +112,8 @@ CONTROLLER = Controller(
     ),
     reconcile=reconcile,
     extra_rules=(
-        {
-            "apiGroups": ["certificates.k8s.io"],
-            "resources": ["signers"],
-            "resourceNames": list(_SIGNERS),
-            "verbs": ["sign"],
-        },
-        {
-            "apiGroups": ["certificates.k8s.io"],
-            "resources": ["signers"],
-            "resourceNames": [KUBELET_CLIENT],
-            "verbs": ["approve"],
-        },
+        _SIGNERS_RULE | {"resourceNames": list(_SIGNERS), "verbs": ["sign"]},
+        _SIGNERS_RULE | {"resourceNames": [KUBELET_CLIENT], "verbs": ["approve"]},
         {"apiGroups": ["authorization.k8s.io"], "resources": ["subjectaccessreviews"], "verbs": ["create"]},
     ),
 )

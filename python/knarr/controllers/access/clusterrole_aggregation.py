@@ -9,9 +9,10 @@ from datetime import datetime
 from typing import Annotated, Any, NamedTuple
 
 from knarr.client.resources import CLUSTER_ROLES
+from knarr.controllers._plans import patch_object
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every
 
 
@@ -38,9 +39,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             rules.extend(rule for rule in other.rules or [] if rule not in rules)
     if rules != (role.rules or []):
         body = {"rules": rules}
-        plan.writes.append(
-            Write("patch", CLUSTER_ROLES, "", role.name, body, uid=role.uid, revision=role.revision, missing_ok=True)
-        )
+        plan.writes.append(patch_object(CLUSTER_ROLES, role, body, revision=role.revision, missing_ok=True))
     return plan
 
 

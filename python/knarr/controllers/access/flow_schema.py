@@ -10,9 +10,10 @@ from datetime import datetime
 from typing import Annotated, Any, NamedTuple
 
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers._plans import patch_status
+from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time
 
@@ -26,46 +27,28 @@ class FlowSchema(NamedTuple):
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 
 
-class Level(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-
-
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a FlowSchema."""
     plan = Plan()
     schema = views[FlowSchema].get(*split(key))
     if schema is None:
         return plan
-    there = views[Level].get("", schema.level or "") is not None
+    exists = views[Identity].get("", schema.level or "") is not None
     which = f'This FlowSchema references the PriorityLevelConfiguration object named "{schema.level}"'
-    said = {
+    desired = {
         "type": "Dangling",
-        "status": "False" if there else "True",
-        "reason": "Found" if there else "NotFound",
-        "message": f"{which} and it exists" if there else f"{which} but there is no such object",
+        "status": "False" if exists else "True",
+        "reason": "Found" if exists else "NotFound",
+        "message": f"{which} and it exists" if exists else f"{which} but there is no such object",
     }
     current = condition(schema.conditions or [], "Dangling") or {}
-    if {field: current.get(field) for field in said} == said:
+    if {field: current.get(field) for field in desired} == desired:
         return plan
-    same = current.get("status") == said["status"]
+    same = current.get("status") == desired["status"]
     since = current.get("lastTransitionTime") if same else None
     others = [each for each in schema.conditions or [] if each.get("type") != "Dangling"]
-    body = {"status": {"conditions": [*others, {**said, "lastTransitionTime": since or format_time(now)}]}}
-    write = Write(
-        "patch",
-        FLOW_SCHEMAS,
-        "",
-        schema.name,
-        body,
-        "status",
-        uid=schema.uid,
-        revision=schema.revision,
-        missing_ok=True,
-    )
-    plan.writes.append(write)
+    body = {"status": {"conditions": [*others, {**desired, "lastTransitionTime": since or format_time(now)}]}}
+    plan.writes.append(patch_status(FLOW_SCHEMAS, schema, body, revision=schema.revision, missing_ok=True))
     return plan
 
 
@@ -74,7 +57,7 @@ CONTROLLER = Controller(
     account="flow-schema-controller",
     watches=(
         Watch(FLOW_SCHEMAS, FlowSchema, (Itself(),)),
-        Watch(PRIORITY_LEVEL_CONFIGURATIONS, Level, (Every(FlowSchema),)),
+        Watch(PRIORITY_LEVEL_CONFIGURATIONS, Identity, (Every(FlowSchema),)),
     ),
     writes=(Writes(FLOW_SCHEMAS, ("patch",), "status", ("status",)),),
     reconcile=reconcile,

@@ -33,8 +33,7 @@ class Namespace(NamedTuple):
 
 
 class ConfigMap(NamedTuple):
-    """A ConfigMap. ca: the only data key that matters. Other ConfigMaps do not have it, so only their names are stored
-    here."""
+    """Declares only the key `ca.crt`, so that the view stores no other data of any ConfigMap."""
 
     namespace: str
     name: str

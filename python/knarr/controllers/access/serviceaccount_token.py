@@ -14,9 +14,10 @@ from typing import Annotated, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
+from knarr.controllers._plans import delete_object, patch_object
 from knarr.controllers.runtime.declare import Controller, Question, Unanswered, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.kits.crypto.pem import key_id_of_secret
 
@@ -38,7 +39,7 @@ class Secret(NamedTuple):
     account_uid: Annotated[str | None, "metadata.annotations['kubernetes.io/service-account.uid']"]
     token: Annotated[str | None, "data.token"]
     ca: Annotated[str | None, "data['ca.crt']"]
-    place: Annotated[str | None, "data.namespace"]
+    data_namespace: Annotated[str | None, "data.namespace"]
 
 
 class ServiceAccount(NamedTuple):
@@ -60,30 +61,28 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             _sync_secret(views, plan, secret)
         except Unanswered as unanswered:
             questions += unanswered.questions
-    views.ask(*dict.fromkeys(questions))  # together, because each round of requests repeats the reconcile
-    there = {secret.name: secret.account for secret in secrets}
-    gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in there}
+    views.ask(*dict.fromkeys(questions))  # Send them all at once, because each round repeats the reconcile.
+    existing = {secret.name: secret.account for secret in secrets}
+    gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in existing}
     # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.
     listed = {name: owner for name, owner in gone.items() if _unlist_secret(views, plan, (namespace, owner), name)}
-    views.memory[key] = there | listed
+    views.memory[key] = existing | listed
     return plan
 
 
 def _unlist_secret(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bool:
-    """Take a deleted Secret off the list of its ServiceAccount; whether it was there."""
+    """Remove a deleted Secret from its ServiceAccount's list. Returns whether it was listed."""
     account = views[ServiceAccount].get(*owner)
     listed = account.secrets if account is not None else None
     kept = [each for each in listed or () if each.get("name") != secret]
     if account is None or len(kept) == len(listed or ()):
         return False
     body = {"secrets": kept or None}
-    write = Write("patch", SERVICE_ACCOUNTS, *owner, body, uid=account.uid, revision=account.revision, missing_ok=True)
-    plan.writes.append(write)
+    plan.writes.append(patch_object(SERVICE_ACCOUNTS, account, body, revision=account.revision, missing_ok=True))
     return True
 
 
 def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
-    where = (SECRETS, secret.namespace, secret.name)
     account = views[ServiceAccount].get(secret.namespace, secret.account or "")
     uid = account.uid if account is not None else ""
     if not uid or (secret.account_uid and secret.account_uid != uid):  # it may just be too new for the view
@@ -93,10 +92,10 @@ def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
             return
         uid = "" if isinstance(found, ApiError) else found["metadata"]["uid"]
     if not uid or (secret.account_uid and secret.account_uid != uid):
-        plan.writes.append(Write("delete", *where, uid=secret.uid, revision=secret.revision, missing_ok=True))
+        plan.writes.append(delete_object(SECRETS, secret, revision=secret.revision))
         return
     ca = views.settings.get("root_ca")
-    data = {} if secret.place else {"namespace": _base64(secret.namespace)}
+    data = {} if secret.data_namespace else {"namespace": _base64(secret.namespace)}
     if ca and secret.ca != _base64(ca):
         data["ca.crt"] = _base64(ca)
     if not secret.token or key_id_of_secret(secret.token) in views.settings.get("old_token_keys", ()):
@@ -107,7 +106,7 @@ def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
         data["token"] = _base64(answer["status"]["token"])
     if data:
         body = {"metadata": {"annotations": {_NAME: secret.account, _UID: uid}}, "data": data}
-        plan.writes.append(Write("patch", *where, body, uid=secret.uid, revision=secret.revision, missing_ok=True))
+        plan.writes.append(patch_object(SECRETS, secret, body, revision=secret.revision, missing_ok=True))
 
 
 def _token_request(secret: Secret) -> Question:

@@ -26,6 +26,7 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Resource
+from knarr.controllers._plans import delete_object, patch_object, reference_to
 from knarr.controllers.runtime.declare import Controller, Lens, Meta, Views
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 
@@ -89,7 +90,7 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
             plan.requeue_after = _UNKNOWN_PERIOD
-            if not _is_discovery_complete(views):
+            if not views.catalog.complete:
                 return
             # The kind is not served (any more, or yet), so nothing is deleted because of it.
             plan.report.append(f"owner kind {owner.get('kind')} is not served")
@@ -112,7 +113,7 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             waiting.append(owner)
         else:
             solid.append(owner)
-    group = 1 if checks else 0  # the checks of another dependent may keep failing
+    group = 1 if checks else 0  # Without own checks, do not wait for another dependent's, which may keep failing.
     if solid:
         dropped = {owner["uid"] for owner in (*dangling, *waiting)}
         if dropped:
@@ -136,10 +137,6 @@ def _invalid_namespace_event(found: GraphNode, owner: dict[str, Any]) -> Event:
     regarding = reference(found.resource, "", found.row.name, found.row.uid)
     text = f"a cluster-scoped object cannot be owned by {owner.get('kind')} {owner.get('name')}, which is namespaced"
     return Event(regarding, "OwnerRefInvalidNamespace", text, "Warning")
-
-
-def _is_discovery_complete(views: Views) -> bool:
-    return bool(views.catalog.complete)
 
 
 def _find_owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any]) -> Meta | None:
@@ -197,7 +194,7 @@ def _orphan_dependents(views: Views, plan: Plan, found: GraphNode) -> None:
     else:
         # A dependent that no view has would keep its reference, and be deleted later.
         text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.unlisted)}"
-        regarding = reference(found.resource, found.row.namespace, found.row.name, found.row.uid)
+        regarding = reference_to(found.resource, found.row)
         plan.events.append(Event(regarding, "OrphaningDelayed", text, "Warning"))
         plan.requeue_after = _UNKNOWN_PERIOD
 
@@ -208,51 +205,27 @@ def _remove_owners(found: GraphNode, uids: set[str], group: int) -> Write:
     resource, row = found
     kept = [owner for owner in row.owners or [] if owner.get("uid") not in uids]
     body = {"metadata": {"ownerReferences": kept or None}}
-    return Write(
-        "patch",
-        resource,
-        row.namespace,
-        row.name,
-        body,
-        uid=row.uid,
-        revision=row.revision,
-        missing_ok=True,
-        group=group,
-    )
+    return patch_object(resource, row, body, revision=row.revision, missing_ok=True, group=group)
 
 
 def _unblock_owners(found: GraphNode) -> Write:
     """Keep the owner references, but do not let owners wait for this object."""
     resource, row = found
     body = {"metadata": {"ownerReferences": [owner | {"blockOwnerDeletion": False} for owner in row.owners or []]}}
-    return Write(
-        "patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, missing_ok=True, group=1
-    )
+    return patch_object(resource, row, body, revision=row.revision, missing_ok=True, group=1)
 
 
 def _remove_finalizer(found: GraphNode, finalizer: str) -> Write:
     resource, row = found
     kept = [name for name in row.finalizers or [] if name != finalizer]
     body = {"metadata": {"finalizers": kept}}
-    return Write(
-        "patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, group=2, missing_ok=True
-    )
+    return patch_object(resource, row, body, revision=row.revision, group=2, missing_ok=True)
 
 
 def _delete(found: GraphNode, policy: str, group: int) -> Write:
     """A deletion that is conditional on the revision, so that a change of owners leads to a new decision."""
     resource, row = found
-    return Write(
-        "delete",
-        resource,
-        row.namespace,
-        row.name,
-        uid=row.uid,
-        revision=row.revision,
-        propagation=policy,
-        missing_ok=True,
-        group=group,
-    )
+    return delete_object(resource, row, revision=row.revision, propagation=policy, group=group)
 
 
 CONTROLLER = Controller(

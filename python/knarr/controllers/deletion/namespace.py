@@ -8,12 +8,14 @@ without a view (events) are deleted as collections at the end. Source: kubernete
 
 from __future__ import annotations
 
+from collections import Counter
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
+from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import ApiService, Controller, Meta, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -54,7 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     remaining: list[tuple[str, list[Meta]]] = []
     content: list[Write] = []
-    fresh = 0
+    undeleted = 0
     pods_first = any(
         resource.group_resource == "pods" and lens.in_namespace(found.name)
         for resource, lens in views.catalog.entries.items()
@@ -68,7 +70,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             # Keep what pods use (Secrets, policies) until they have ended.
             continue
         waiting = [row for row in rows if row.deleted is None]
-        fresh += len(waiting)
+        undeleted += len(waiting)
         if resource in views.catalog.singly_deleted:
             content += [
                 Write("delete", resource, found.name, row.name, uid=row.uid, group=1, missing_ok=True)
@@ -82,14 +84,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     # view is behind, and the name may belong to a new namespace.
     if content or empty or conditions != (found.conditions or []):
         body = {"status": {"conditions": conditions, "phase": "Terminating"}}
-        plan.writes.append(
-            Write("patch", NAMESPACES, "", found.name, body, "status", uid=found.uid, revision=found.revision)
-        )
+        plan.writes.append(patch_status(NAMESPACES, found, body, revision=found.revision))
     plan.writes += content
     if not empty:
         plan.report.append(f"{sum(len(rows) for _, rows in remaining)} objects remain")
         plan.requeue_after = (
-            _POLL_SECONDS if fresh or len(remaining) == 1 else min(_SLOW_POLL_SECONDS, _poll_delay(found, now))
+            _POLL_SECONDS if undeleted or len(remaining) == 1 else min(_SLOW_POLL_SECONDS, _poll_delay(found, now))
         )
         return plan
     for resource in views.catalog.unseen:
@@ -152,11 +152,7 @@ def _conditions(
         for name, rows in remaining
     }
     names = ", ".join(f"{name} has {count} resource instances" for name, count in sorted(staying.items()) if count)
-    finalizers: dict[str, int] = {}
-    for _, rows in remaining:
-        for row in rows:
-            for finalizer in row.finalizers or []:
-                finalizers[finalizer] = finalizers.get(finalizer, 0) + 1
+    finalizers = Counter(finalizer for _, rows in remaining for row in rows for finalizer in row.finalizers or [])
     held = ", ".join(f"{name} in {count} resource instances" for name, count in sorted(finalizers.items()))
     failures = "; ".join(sorted(views.catalog.failures))
     wanted = (
@@ -192,12 +188,12 @@ def _conditions(
         ),
     )
     conditions = list(found.conditions or [])
-    for kind, holds, bad, good in wanted:
-        reason, message = bad if holds else good
+    for kind, is_true, bad, good in wanted:
+        reason, message = bad if is_true else good
         current = condition(conditions, kind)
         new = {
             "type": kind,
-            "status": "True" if holds else "False",
+            "status": "True" if is_true else "False",
             "lastTransitionTime": format_time(now),
             "reason": reason,
             "message": message,

@@ -10,7 +10,7 @@ from knarr.kits.text.timestamps import format_time
 
 
 class Target(Protocol):
-    """A row of a pod. disrupted: the status of the condition."""
+    """A pod's row, in which `disrupted` is the status of its DisruptionTarget condition."""
 
     @property
     def generation(self) -> int | None: ...

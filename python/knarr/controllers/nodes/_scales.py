@@ -57,8 +57,6 @@ class UnknownScale(Exception):
 
 
 class ExpectedPods(NamedTuple):
-    """The expected number of pods."""
-
     replicas: int
     unmanaged: bool = False  # some pods have no controller
     asked: bool = False  # some scales were read from the server
@@ -69,7 +67,7 @@ class _ScaleLookup(NamedTuple):
 
     owner: Object
     pod: str  # one of its pods
-    below: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
+    replica_set: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
 
 
 def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> ExpectedPods:
@@ -84,11 +82,11 @@ def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] |
     scales: dict[str, int] = {}
     lookups: list[_ScaleLookup] = []
     for owner, pod in owners.values():
-        row, below = _find_workload(views, namespace, owner), None
+        row, replica_set = _find_workload(views, namespace, owner), None
         if row is not None and (deployment := _deployment_of(row, owner)) is not None:
-            owner, row, below = deployment, _find_workload(views, namespace, deployment), row
+            owner, row, replica_set = deployment, _find_workload(views, namespace, deployment), row
         if row is None:
-            lookups.append(_ScaleLookup(owner, pod, below))
+            lookups.append(_ScaleLookup(owner, pod, replica_set))
         else:
             scales[row.uid] = _replicas(row)
     scales |= _fetch_scales(views, namespace, lookups)
@@ -99,13 +97,13 @@ def _fetch_scales(views: Views, namespace: str, lookups: list[_ScaleLookup]) -> 
     """Replicas by uid. All scales are requested at once, because each round of requests repeats the reconcile."""
     paths = (_scalable_resource(views, one.owner).path(namespace, one.owner["name"], "scale") for one in lookups)
     scales: dict[str, int] = {}
-    for (owner, pod, below), scale in zip(lookups, views.ask(*map(Question, paths)), strict=True):
+    for (owner, pod, replica_set), scale in zip(lookups, views.ask(*map(Question, paths)), strict=True):
         if isinstance(scale, ApiError) and not isinstance(scale, NotFound):
             raise UnknownScale(scale.message)
         if not isinstance(scale, ApiError) and scale.get("metadata", {}).get("uid") == owner["uid"]:
             scales[owner["uid"]] = scale.get("spec", {}).get("replicas", 0)
-        elif below is not None:
-            scales[below.uid] = _replicas(below)
+        elif replica_set is not None:
+            scales[replica_set.uid] = _replicas(replica_set)
         else:
             raise UnknownScale(f'found no controllers for pod "{pod}"')
     return scales
@@ -134,8 +132,8 @@ def _find_workload(views: Views, namespace: str, owner: Object) -> Workload | No
 
 def _deployment_of(row: Workload, reference: Object) -> Object | None:
     """The reference to a ReplicaSet's Deployment, whose scale covers all of its ReplicaSets."""
-    above = find_controller(row.owners) if reference["kind"] == "ReplicaSet" else None
-    return above if above is not None and above["kind"] == "Deployment" and _watch_for_owner(above) else None
+    parent = find_controller(row.owners) if reference["kind"] == "ReplicaSet" else None
+    return parent if parent is not None and parent["kind"] == "Deployment" and _watch_for_owner(parent) else None
 
 
 def _replicas(row: Workload) -> int:

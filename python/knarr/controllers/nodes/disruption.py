@@ -16,11 +16,12 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS
+from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.nodes import _scales
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.objects import condition, set_condition, split
+from knarr.controllers.runtime.plan import Event, Plan
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 from knarr.kits.text.timestamps import format_time, time_or_none
 
@@ -51,7 +52,7 @@ class Pod(NamedTuple):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    node: Annotated[str | None, "spec.nodeName"]  # not read, but a pod that gets a node has its budget counted again
+    node: Annotated[str | None, "spec.nodeName"]  # Declared only so that binding a pod causes a reconcile.
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -63,37 +64,37 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     pods = views[Pod].selected(found.selector, found.namespace)
     before = found.status or {}
-    events: list[tuple[str, str, bool]] = []
+    regarding = reference_to(POD_DISRUPTION_BUDGETS, found)
+    events: list[Event] = []
     try:
         total, desired = _expected_pods(views, found, pods)
     except _scales.UnknownScale as error:
         plan.requeue_after = _RECHECK
+        message = f"Failed to calculate the number of expected pods: {error}"
+        events.append(Event(regarding, "CalculateExpectedPodCountFailed", message, "Warning"))
         # Allow no evictions while their effect is unknown.
-        events.append(
-            ("CalculateExpectedPodCountFailed", f"Failed to calculate the number of expected pods: {error}", True)
-        )
         status: Object = {"disruptionsAllowed": 0}
         verdict = ("False", "SyncFailed", str(error))
         generation = int(before.get("observedGeneration") or 0)
     else:
         expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
         granted = (before.get("disruptedPods") or {}) | _late_evictions(views.memory.get(key, {}), before, pods, now)
-        promised = _pending_evictions(plan, found, granted, pods, now)
-        _save_evictions(views, key, {name: time for name, time in granted.items() if name not in promised}, now)
-        healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
+        disrupted = _pending_evictions(plan, found, granted, pods, now)
+        _save_evictions(views, key, {name: time for name, time in granted.items() if name not in disrupted}, now)
+        healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in disrupted for pod in pods)
         if not pods:
-            events.append(("NoPods", "No matching pods found", False))
+            events.append(Event(regarding, "NoPods", "No matching pods found"))
         if total.unmanaged:
-            events.append(("UnmanagedPods", _unmanaged_message(found), True))
+            events.append(Event(regarding, "UnmanagedPods", _unmanaged_message(found), "Warning"))
         allowed = max(0, healthy - desired) if expected > 0 else 0
         generation = found.generation or 0
-        gone = {name: None for name in before.get("disruptedPods") or {} if name not in promised}
+        gone = {name: None for name in before.get("disruptedPods") or {} if name not in disrupted}
         status = {
             "currentHealthy": healthy,
             "desiredHealthy": desired,
             "expectedPods": expected,
             "disruptionsAllowed": allowed,
-            "disruptedPods": promised | gone,
+            "disruptedPods": disrupted | gone,
             "observedGeneration": generation,
         }
         verdict = ("True", "SufficientPods", "") if allowed else ("False", "InsufficientPods", "")
@@ -101,25 +102,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     same = all((before.get(field) or type(value)()) == value for field, value in status.items())
     if same and conditions == before.get("conditions"):
         return plan
-    regarding = reference(POD_DISRUPTION_BUDGETS, found.namespace, found.name, found.uid)
-    for reason, message, warning in events:
-        plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
+    plan.events += events
     if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
         plan.events += _overlap_warnings(views, found, pods)
+    body = {"status": status | {"conditions": conditions}}
     # Check the revision, so that an eviction that was allowed meanwhile is not forgotten.
-    plan.writes.append(
-        Write(
-            "patch",
-            POD_DISRUPTION_BUDGETS,
-            found.namespace,
-            found.name,
-            {"status": status | {"conditions": conditions}},
-            "status",
-            uid=found.uid,
-            revision=found.revision,
-            missing_ok=True,
-        )
-    )
+    plan.writes.append(patch_status(POD_DISRUPTION_BUDGETS, found, body, revision=found.revision, missing_ok=True))
     return plan
 
 
@@ -155,7 +143,7 @@ def _pending_evictions(
 ) -> dict[str, str]:
     """Pods that may be evicted and are not deleted yet, with the time of the permission. Requeues for when one
     expires."""
-    promised: dict[str, str] = {}
+    disrupted: dict[str, str] = {}
     for pod in pods:
         since, created = time_or_none(given.get(pod.name)), time_or_none(pod.created)
         if since is None or pod.deleted is not None:
@@ -169,13 +157,11 @@ def _pending_evictions(
             continue
         if left < 0:
             message = f"Pod was expected by PDB {found.namespace}/{found.name} to be deleted but it wasn't"
-            plan.events.append(
-                Event(reference(PODS, pod.namespace, pod.name, pod.uid), "NotDeleted", message, "Warning")
-            )
+            plan.events.append(Event(reference_to(PODS, pod), "NotDeleted", message, "Warning"))
             continue
-        promised[pod.name] = given[pod.name]
+        disrupted[pod.name] = given[pod.name]
         plan.requeue_after = min(left + 0.01, plan.requeue_after or _DELETION_MAX + 1)
-    return promised
+    return disrupted
 
 
 def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[_scales.ExpectedPods, int]:
@@ -204,7 +190,7 @@ def _overlap_warnings(views: Views, found: Budget, pods: list[Pod]) -> list[Even
                     f'Pod "{pod.namespace}"/"{pod.name}" matches multiple PodDisruptionBudgets.  '
                     f'Chose "{found.name}" arbitrarily.'
                 )
-                regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+                regarding = reference_to(PODS, pod)
                 return [Event(regarding, "MultiplePodDisruptionBudgets", message, "Warning")]
     return []
 
@@ -247,7 +233,7 @@ def _conditions(before: list[Object], verdict: tuple[str, str, str], generation:
     }
     if not generation:
         del new["observedGeneration"]
-    return [new if one is current else one for one in before] if current else [*before, new]
+    return set_condition(before, new)
 
 
 CONTROLLER = Controller(

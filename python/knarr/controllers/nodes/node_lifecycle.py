@@ -21,6 +21,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
+from knarr.controllers._plans import patch_object, patch_status, reference_to
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
@@ -91,7 +92,7 @@ class NodeHealth(NamedTuple):
     """The last observed heartbeat of a node."""
 
     uid: str
-    signs: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
+    heartbeats: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
     at: datetime  # when the heartbeat arrived
     checked: datetime  # the time of the last check
 
@@ -131,14 +132,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
     wait = _eviction_delay(views, node, now) if unhealthy else 0.0
     patch: Object = {}
-    if (taints := _desired_taints(node, now, leave=wait == 0)) is not None:
+    if (taints := _desired_taints(node, now, evict=wait == 0)) is not None:
         patch["spec"] = {"taints": taints}
     if labels := _beta_labels(node):
         patch["metadata"] = {"labels": labels}
     if patch:
-        plan.writes.append(
-            Write("patch", NODES, "", node.name, patch, uid=node.uid, revision=node.revision, missing_ok=True)
-        )
+        plan.writes.append(patch_object(NODES, node, patch, revision=node.revision, missing_ok=True))
     if unhealthy:
         plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN if wait else _PERIOD)
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
@@ -148,10 +147,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 def _mark_unknown(node: Node, now: datetime) -> Write:
     event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
-    where = (NODES, "", node.name, {"status": {"conditions": _unknown_conditions(node, now)}}, "status")
+    body = {"status": {"conditions": _unknown_conditions(node, now)}}
     on_success = event if _ready_status(node) == "True" else None
-    return Write(
-        "patch", *where, "strategic", uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success
+    return patch_status(
+        NODES, node, body, patch_type="strategic", revision=node.revision, missing_ok=True, on_success=on_success
     )
 
 
@@ -171,8 +170,8 @@ def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
         zones.refresh(states, rates_from_settings(views.settings), now)
     if zones.stopped:
         return float("inf")
-    told = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
-    return 0.0 if told else zones.wait(_zone(node), now)
+    is_evicting = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
+    return 0.0 if is_evicting else zones.wait(_zone(node), now)
 
 
 def _zone(node: Node | ZoneMember) -> str:
@@ -196,13 +195,15 @@ def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str,
     lease = views[Lease].get("kube-node-lease", node.name)
     ready = condition(node.conditions, "Ready") or {}
     before = seen[key] if key in seen and seen[key].uid == node.uid else None
-    renewed = lease.renewed if lease else before.signs[0] if before else None  # losing the Lease is no sign of life
-    signs = (renewed, ready.get("lastHeartbeatTime"))
+    renewed = (
+        lease.renewed if lease else before.heartbeats[0] if before else None
+    )  # losing the Lease is no sign of life
+    heartbeats = (renewed, ready.get("lastHeartbeatTime"))
     if before is None:
         at = now if ready or lease else time_or_none(node.created) or now
     else:
-        at = before.at if before.signs == signs else _heartbeat_time(before, renewed, now)
-    seen[key] = NodeHealth(node.uid, signs, at, now)
+        at = before.at if before.heartbeats == heartbeats else _heartbeat_time(before, renewed, now)
+    seen[key] = NodeHealth(node.uid, heartbeats, at, now)
     grace = _grace_seconds(views) if ready else _STARTUP_GRACE
     return grace - (now - at).total_seconds()
 
@@ -210,7 +211,7 @@ def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str,
 def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
     """Estimate when the latest heartbeat arrived, from the interval between heartbeats on the node's own clock. The
     result is never before the last check."""
-    times = time_or_none(before.signs[0]), time_or_none(renewed)
+    times = time_or_none(before.heartbeats[0]), time_or_none(renewed)
     if times[0] is None or times[1] is None or times[0] == times[1]:
         return now
     return min(now, max(before.checked, before.at + (times[1] - times[0])))
@@ -243,32 +244,32 @@ def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
     return after
 
 
-def _desired_taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
+def _desired_taints(node: Node, now: datetime, *, evict: bool) -> list[Object] | None:
     """The node's desired taints, or None if it already has them. Taints set by others are kept.
-    leave: evict the pods if the node is not ready."""
+    With `evict`, a node that is not ready also gets the NoExecute taint."""
     wanted: dict[tuple[str, str], Object] = {}
 
-    def want(key: str, effect: str) -> None:
+    def add_taint(key: str, effect: str) -> None:
         wanted[(key, effect)] = {"key": key, "effect": effect}
 
     state = _ready_status(node)
     if state in ("False", "Unknown"):
-        for effect in ("NoSchedule", "NoExecute") if leave else ("NoSchedule",):
-            want(_NOT_READY if state == "False" else _UNREACHABLE, effect)
+        for effect in ("NoSchedule", "NoExecute") if evict else ("NoSchedule",):
+            add_taint(_NOT_READY if state == "False" else _UNREACHABLE, effect)
     for kind, key in _BY_CONDITION.items():
         found = condition(node.conditions, kind)
         if found is not None and found.get("status") == "True":
-            want(key, "NoSchedule")
+            add_taint(key, "NoSchedule")
     if node.unschedulable:
-        want(_UNSCHEDULABLE, "NoSchedule")
+        add_taint(_UNSCHEDULABLE, "NoSchedule")
     before = node.taints or []
     after: list[Object] = []
     for taint in before:
-        place = (taint["key"], taint["effect"])
+        identity = (taint["key"], taint["effect"])
         # A node registers with not-ready:NoSchedule before it has any condition.
         if (
-            place not in _MANAGED_TAINTS
-            or wanted.pop(place, None) is not None
+            identity not in _MANAGED_TAINTS
+            or wanted.pop(identity, None) is not None
             or (state is None and taint["key"] == _NOT_READY)
         ):
             after.append(taint)
@@ -289,9 +290,9 @@ def _mark_pods_not_ready(views: Views, node: Node, now: datetime) -> list[Write]
     writes = []
     for pod in views[Pod].with_field("spec.nodeName", node.name):
         if pod.ready not in (None, "False"):
-            event = Event(reference(PODS, pod.namespace, pod.name, pod.uid), _REASON, "Node is not ready", "Warning")
-            where = (PODS, pod.namespace, pod.name, {"status": {"conditions": [unready]}}, "status")
-            writes.append(Write("patch", *where, "strategic", uid=pod.uid, missing_ok=True, on_success=event))
+            event = Event(reference_to(PODS, pod), _REASON, "Node is not ready", "Warning")
+            body = {"status": {"conditions": [unready]}}
+            writes.append(patch_status(PODS, pod, body, patch_type="strategic", missing_ok=True, on_success=event))
     return writes
 
 

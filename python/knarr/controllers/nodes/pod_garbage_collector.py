@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PODS
+from knarr.controllers._plans import delete_object, patch_status
 from knarr.controllers.nodes._disruption_target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
@@ -108,25 +109,13 @@ def _fail_and_delete(pod: Pod, reason: Object | None) -> list[Write]:
         status: Object = {"phase": "Failed", "observedGeneration": pod.generation}
         if reason is not None:
             status["conditions"] = [reason]
-        writes.append(
-            Write(
-                "patch",
-                PODS,
-                pod.namespace,
-                pod.name,
-                {"status": status},
-                "status",
-                "strategic",
-                uid=pod.uid,
-                missing_ok=True,
-            )
-        )
+        writes.append(patch_status(PODS, pod, {"status": status}, patch_type="strategic", missing_ok=True))
     # A pod that has ended does not wait for the status writes of others, which may fail.
     return [*writes, _delete(pod, group=len(writes))]
 
 
 def _delete(pod: Pod, group: int = 0) -> Write:
-    return Write("delete", PODS, pod.namespace, pod.name, uid=pod.uid, grace_period=0, group=group, missing_ok=True)
+    return delete_object(PODS, pod, grace_period=0, group=group)
 
 
 CONTROLLER = Controller(

@@ -11,16 +11,17 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.resources import PODS
+from knarr.controllers._plans import patch_status
 from knarr.controllers.nodes._disruption_target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import time_or_none
 
 _STALE: Final = 120.0  # seconds after which the deletion is no longer expected
 _STATUS: Final = "status.conditions[type=DisruptionTarget].status"
-_BY_NODE: Final = "TerminationByKubelet"  # a node ends such a pod without deleting it
+_BY_NODE: Final = "TerminationByKubelet"  # With this reason, the node stops the pod but does not delete it.
 
 
 class Pod(NamedTuple):
@@ -47,9 +48,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if since is not None and (left := _STALE - (now - since).total_seconds()) > 0:
         return Plan(requeue_after=left)
     body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}
-    where = (PODS, pod.namespace, pod.name, body, "status")
     # Check the revision, because a pod that was deleted meanwhile must keep the condition.
-    return Plan([Write("patch", *where, "strategic", uid=pod.uid, revision=pod.revision, missing_ok=True)])
+    return Plan([patch_status(PODS, pod, body, patch_type="strategic", revision=pod.revision, missing_ok=True)])
 
 
 CONTROLLER = Controller(

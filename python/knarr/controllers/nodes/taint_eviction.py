@@ -18,10 +18,11 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PODS
+from knarr.controllers._plans import delete_object, patch_status, reference_to, requeue
 from knarr.controllers.nodes._disruption_target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 from knarr.pods import Placement
 
@@ -54,25 +55,25 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
-    waiting: dict[str, float] = views.memory.pop(key, {})  # when pods must leave, by uid, as POSIX times
-    if not taints and not waiting:
+    old_deadlines: dict[str, float] = views.memory.pop(key, {})  # when pods must leave, by uid, as POSIX times
+    if not taints and not old_deadlines:
         return plan
-    leaving: dict[str, float] = {}
+    deadlines: dict[str, float] = {}
     for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
         if pod.deleted is not None and _is_marked(pod):
             continue
         tolerated = seconds_tolerated(pod.tolerations or [], taints)
         if tolerated is None:
-            if pod.uid in waiting:
+            if pod.uid in old_deadlines:
                 plan.events.append(_event(pod, f"Cancelling deletion of Pod {pod.namespace}/{pod.name}"))
             continue
-        leaving[pod.uid] = min(now.timestamp() + tolerated, waiting.get(pod.uid, math.inf))
-        if (left := leaving[pod.uid] - now.timestamp()) > 0:
-            plan.requeue_after = min(plan.requeue_after or left, left)
+        deadlines[pod.uid] = min(now.timestamp() + tolerated, old_deadlines.get(pod.uid, math.inf))
+        if (left := deadlines[pod.uid] - now.timestamp()) > 0:
+            requeue(plan, left)
         else:
             plan.writes += _evict(pod, now)
-    if leaving:
-        views.memory[key] = leaving
+    if deadlines:
+        views.memory[key] = deadlines
     return plan
 
 
@@ -84,20 +85,19 @@ def _evict(pod: Pod, now: datetime) -> list[Write]:
     """Write the reason into the pod's status, then delete the pod. One that is terminating gets the reason too, because
     a Job's podFailurePolicy may ignore the pods of a lost node."""
     target = disruption_target(pod, "True", _REASON, "Taint manager: deleting due to NoExecute taint", now)
-    where = (PODS, pod.namespace, pod.name)
     status = {"status": {"conditions": [target]}}
     event = _event(pod, f"Marking for deletion Pod {pod.namespace}/{pod.name}")
     failed = replace(_event(pod, "Cannot mark the pod for deletion: {error}"), type="Warning")
-    mark = Write("patch", *where, status, "status", "strategic", uid=pod.uid, missing_ok=True, on_failure=failed)
+    mark = patch_status(PODS, pod, status, patch_type="strategic", missing_ok=True, on_failure=failed)
     if pod.deleted is not None:
         return [mark]
     # A pod that is marked does not wait for the status writes of others, which may fail.
     writes = [] if _is_marked(pod) else [mark]
-    return [*writes, Write("delete", *where, uid=pod.uid, group=len(writes), missing_ok=True, on_success=event)]
+    return [*writes, delete_object(PODS, pod, group=len(writes), on_success=event)]
 
 
 def _event(pod: Pod, message: str) -> Event:
-    return Event(reference(PODS, pod.namespace, pod.name, pod.uid), "TaintManagerEviction", message)
+    return Event(reference_to(PODS, pod), "TaintManagerEviction", message)
 
 
 def seconds_tolerated(tolerations: list[Object], taints: list[Object]) -> float | None:

@@ -158,13 +158,11 @@ _PATHS: dict[type[Any], tuple[str, ...]] = {Meta: META_PATHS}
 
 
 class ApiService(NamedTuple):
-    """An APIService, as the catalog needs it. service: None if the API server itself serves the group version."""
-
     namespace: str
     name: str
     uid: str
     revision: int
-    service: Annotated[dict[str, Any] | None, "spec.service"]
+    service: Annotated[dict[str, Any] | None, "spec.service"]  # None if the API server itself serves the version.
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 
 
@@ -236,26 +234,17 @@ class Views:
 
 @dataclass(slots=True)
 class Catalog:
-    """Every resource of the server that can be listed and deleted.
+    """Every resource of the server that can be listed and deleted."""
 
-    entries: those with a view of their metadata.
-    unseen: those without (events).
-    complete: whether discovery succeeded for all groups.
-    failures: its errors for the others.
-    unlisted: the errors for resources that may have dependents, but no view yet.
-    former: the last views of resources that have left, by group and kind.
-    singly_deleted: entries without the verb deletecollection.
-    api_services: the uids of the APIServices that named a Service when the last discovery began.
-    """
-
-    entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)
-    unseen: list[Resource] = field(default_factory=list)
-    complete: bool = False
-    failures: list[str] = field(default_factory=list)
-    unlisted: list[str] = field(default_factory=list)
+    entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)  # The views of the resources' metadata.
+    unseen: list[Resource] = field(default_factory=list)  # Resources without a view, such as events.
+    complete: bool = False  # Whether discovery succeeded for all groups.
+    failures: list[str] = field(default_factory=list)  # The errors that make the catalog incomplete.
+    unlisted: list[str] = field(default_factory=list)  # The errors of resources that could not be listed yet.
+    # The last views of resources that are no longer served, by group and kind.
     former: dict[tuple[str, str], tuple[Resource, Lens[Meta]]] = field(default_factory=dict)
-    singly_deleted: frozenset[Resource] = frozenset()
-    api_services: frozenset[str] = frozenset()
+    singly_deleted: frozenset[Resource] = frozenset()  # Resources without the verb deletecollection.
+    api_services: frozenset[str] = frozenset()  # The uids of the remote APIServices when discovery last began.
 
     def of_kind(self, api_version: str, kind: str) -> tuple[Resource, Lens[Meta]] | None:
         """The resource that an owner reference names. The version may be another one of the same group."""

@@ -82,9 +82,7 @@ class Election:
 
     async def acquire(self) -> None:
         """Wait until this candidate holds the Lease."""
-        while True:
-            if await self._try_acquire_or_renew():
-                break
+        while not await self._try_acquire_or_renew():  # noqa: ASYNC110 - the Lease is polled
             await asyncio.sleep(_RETRY)
         _log.info("became leader", extra={"lease": self._name, "identity": self._identity})
 

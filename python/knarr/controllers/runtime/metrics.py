@@ -46,9 +46,9 @@ class Counters:
 
 @dataclass(slots=True)
 class QueueMetrics:
-    """The metrics of one work queue. waited: called with the seconds that a key spent queued."""
+    """The metrics of one work queue."""
 
-    waited: Callable[[float], None] = lambda _seconds: None
+    waited: Callable[[float], None] = lambda _seconds: None  # Records how long a key was queued.
     adds: int = 0
     retries: int = 0
     depth: int = 0

@@ -72,3 +72,9 @@ def with_condition(conditions: list[Object], new: Object) -> list[Object]:
     if current and current.get("status") == new["status"]:
         new = new | {"lastTransitionTime": current.get("lastTransitionTime")}
     return [other for other in conditions if other.get("type") != new["type"]] + [new]
+
+
+def set_condition(conditions: list[Object], new: Object) -> list[Object]:
+    """A copy of the list in which `new` replaces the condition of its type, or is appended."""
+    old = condition(conditions, new["type"])
+    return [new if each is old else each for each in conditions] if old else [*conditions, new]

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from knarr.controllers.runtime.declare import Controller
+from knarr.kits.objects import Object
 
 _EVENTS: dict[str, list[str]] = {
     "apiGroups": ["", "events.k8s.io"],
@@ -34,51 +35,35 @@ def roles(controllers: Iterable[Controller], prefix: str = "system:controller:")
             "annotations": {"rbac.authorization.kubernetes.io/autoupdate": "true"},
         }
         subject = {"kind": "ServiceAccount", "name": controller.account, "namespace": "kube-system"}
-        group = "rbac.authorization.k8s.io"
-        made.append(
-            {"apiVersion": f"{group}/v1", "kind": "ClusterRole", "metadata": metadata, "rules": rules(controller)}
-        )
-        made.append(
-            {
-                "apiVersion": f"{group}/v1",
-                "kind": "ClusterRoleBinding",
-                "metadata": metadata,
-                "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": name},
-                "subjects": [subject],
-            }
-        )
+        made += _role_and_binding(metadata, rules(controller), subject)
     return made
+
+
+def _role_and_binding(metadata: Object, policy_rules: list[Object], subject: Object) -> list[Object]:
+    group = "rbac.authorization.k8s.io"
+    role = {"apiVersion": f"{group}/v1", "kind": "ClusterRole", "metadata": metadata}
+    ref = {"apiGroup": group, "kind": "ClusterRole", "name": metadata["name"]}
+    binding = role | {"kind": "ClusterRoleBinding", "metadata": dict(metadata), "roleRef": ref, "subjects": [subject]}
+    return [role | {"rules": policy_rules}, binding]
 
 
 def operator_roles(controllers: Iterable[Controller], namespace: str) -> list[dict[str, Any]]:
     """One ServiceAccount, named after the first controller, with permission to read and write what all of them declare.
     An operator reads with its own user, so its role includes the reads."""
     given = list(controllers)
-    name, group = given[0].account, "rbac.authorization.k8s.io"
+    name = given[0].account
     reads = {
         "apiGroups": sorted({watch.resource.group for each in given for watch in each.watches}),
         "resources": sorted({watch.resource.plural for each in given for watch in each.watches}),
         "verbs": ["get", "list", "watch"],
     }
     lease = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create", "get", "update"]}
-    may = [rule for each in given for rule in rules(each)]
+    write_rules = [rule for each in given for rule in rules(each)]
     account = {"kind": "ServiceAccount", "name": name, "namespace": namespace}
-    ref = {"apiGroup": group, "kind": "ClusterRole", "name": name}
+    unique = [rule for n, rule in enumerate(write_rules) if rule not in write_rules[:n]]
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}},
-        {
-            "apiVersion": f"{group}/v1",
-            "kind": "ClusterRole",
-            "metadata": {"name": name},
-            "rules": [reads, *(rule for n, rule in enumerate(may) if rule not in may[:n]), lease],
-        },
-        {
-            "apiVersion": f"{group}/v1",
-            "kind": "ClusterRoleBinding",
-            "metadata": {"name": name},
-            "roleRef": ref,
-            "subjects": [account],
-        },
+        *_role_and_binding({"name": name}, [reads, *unique, lease], account),
     ]
 
 

@@ -96,7 +96,7 @@ class Runner:
         self._tasks: set[asyncio.Task[None]] = set()
         self._subscriptions: list[tuple[Source, int]] = []
         self._ownership = Ownership()
-        self._owning: dict[Resource, int] = {}
+        self._ownership_ids: dict[Resource, int] = {}
         self._waiting: set[str] = set()  # keys with writes that the view has not received yet
         self._status_written_at: dict[str, float] = {}
         self._debounced_until: dict[str, float] = {}
@@ -115,19 +115,19 @@ class Runner:
         """Track the objects of a resource as owners and dependents."""
         resource = source.resource
         number = self._ownership.join(source.view, resource.group, resource.kind, resource.namespaced)
-        self._owning[resource] = number
+        self._ownership_ids[resource] = number
         self._identities[resource] = source.view.lens(Identity, [])
 
         def enqueue_changes() -> bool:
-            if self._owning.get(resource) != number:
+            if self._ownership_ids.get(resource) != number:
                 return True
             self._enqueue_keys(self._ownership.take(number))
             return False
 
-        source.park(enqueue_changes)
+        source.add_waiter(enqueue_changes)
 
     def unfollow_ownership(self, resource: Resource) -> None:
-        self._ownership.part(self._owning.pop(resource))
+        self._ownership.part(self._ownership_ids.pop(resource))
         del self._identities[resource]
 
     def leave(self) -> None:
@@ -135,7 +135,7 @@ class Runner:
         for source, subscription in self._subscriptions:
             source.leave(subscription)
         self._subscriptions.clear()
-        for resource in list(self._owning):
+        for resource in list(self._ownership_ids):
             self.unfollow_ownership(resource)
 
     def read_catalog(self, catalog: Catalog) -> None:
@@ -155,7 +155,7 @@ class Runner:
         self._metrics.told += len(keys)
         now = asyncio.get_running_loop().time()
         for key in keys:
-            if key in self._waiting:  # it is reconciled when the view has its writes
+            if key in self._waiting:  # The key is queued once the view has received its writes.
                 continue
             delay = self._debounced_until.get(key, 0.0) - now
             if delay > 0:
@@ -186,7 +186,7 @@ class Runner:
                 turn_began = time.monotonic()
             key = await self.queue.take()
             try:
-                if not self._must_wait(key):
+                if not self._defer_until_observed(key):
                     await self._wait_for_share(key)
                     async with self._serial_lock or nullcontext():
                         await self._process_key(key)
@@ -227,7 +227,7 @@ class Runner:
             return
         self._record_event(event, {})
 
-    def _must_wait(self, key: str) -> bool:
+    def _defer_until_observed(self, key: str) -> bool:
         """Whether the view has not received the writes of this key's last plan. If so, the source wakes the key
         later."""
         expected = [entry for entry in self._expected.pop(key, ()) if not _is_observed(*entry)]
@@ -244,7 +244,7 @@ class Runner:
             self.queue.add(key)
             return True
 
-        source.park(wake)
+        source.add_waiter(wake)
         self.queue.add_after(key, max(0.0, deadline - time.monotonic()))
         return True
 
@@ -401,11 +401,11 @@ class Runner:
             self._expected = {key: each for key, each in pending if not all(_is_observed(*one) for one in each)}
             self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))
 
-    def _record_event(self, event: Event, words: dict[str, str]) -> None:
+    def _record_event(self, event: Event, placeholders: dict[str, str]) -> None:
         if self._recorder is None:
             return
         message = event.message
-        for word, value in words.items():
+        for word, value in placeholders.items():
             message = message.replace(f"{{{word}}}", value)
         self._recorder.record(Event(event.regarding, event.reason, message, event.type))
 

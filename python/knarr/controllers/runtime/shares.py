@@ -36,7 +36,7 @@ def has_namespace_keys(controller: Controller) -> bool:
 class _Pause:
     until: float = 0.0  # on the event loop's clock
     waiting: int = 0
-    line: asyncio.Lock = field(default_factory=asyncio.Lock)  # keeps the order of the waiting reconciles
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # keeps the order of the waiting reconciles
 
 
 class Shares:
@@ -73,7 +73,7 @@ class Shares:
             return
         pause.waiting += 1
         try:
-            async with pause.line:
+            async with pause.lock:
                 while (left := pause.until - now()) > 0:  # noqa: ASYNC110 - a pause can grow
                     await asyncio.sleep(left)
         finally:

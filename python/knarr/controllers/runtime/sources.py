@@ -43,7 +43,7 @@ class Source:
         self.view = view
         self.meta: Lens[Meta] = view.lens(Meta, META_PATHS)
         self._readers: list[tuple[int, Reader]] = []
-        self._parked: list[Callable[[], bool]] = []
+        self._waiters: list[Callable[[], bool]] = []
         self.informer = Follower(
             client,
             resource,
@@ -62,9 +62,9 @@ class Source:
         self._readers = [reader for reader in self._readers if reader[0] != subscription]
         self.view.unsubscribe(subscription)
 
-    def park(self, wake: Callable[[], bool]) -> None:
+    def add_waiter(self, wake: Callable[[], bool]) -> None:
         """Call `wake` after each change until it returns True."""
-        self._parked.append(wake)
+        self._waiters.append(wake)
 
     def dispatch(self) -> None:
         """Notify readers and waiters of changes."""
@@ -72,8 +72,8 @@ class Source:
             keys = self.view.take(subscription)
             if keys:
                 reader(keys)
-        if self._parked:
-            self._parked = [wake for wake in self._parked if not wake()]
+        if self._waiters:
+            self._waiters = [wake for wake in self._waiters if not wake()]
 
 
 class CatalogSources:
@@ -165,7 +165,7 @@ class CatalogSources:
         """Update the catalog. Returns the resources that cannot be listed, each with a message."""
         entries: dict[Resource, Lens[Meta]] = {}
         unseen: list[Resource] = []
-        fresh: list[Source] = []
+        added: list[Source] = []
         for resource, verbs in resources:
             if resource.group_resource in _NOT_FOLLOWED or not {"list", "watch"} <= verbs:
                 if "deletecollection" in verbs:
@@ -177,20 +177,20 @@ class CatalogSources:
             if source is None:
                 source = Source(self._client, resource, View(list(META_PATHS)), metadata_only=True)
                 self._own[resource] = (source, self._spawn(source))
-                fresh.append(source)
+                added.append(source)
             elif resource not in self.catalog.entries:
-                fresh.append(source)
+                added.append(source)
             entries[resource] = source.meta
         for resource in [resource for resource in self._own if resource not in entries]:
             self._own.pop(resource)[1].cancel()
         # Before every list has ended, no object counts as missing, and no key is reported.
-        await asyncio.gather(*(source.informer.attempted.wait() for source in fresh))
+        await asyncio.gather(*(source.informer.attempted.wait() for source in added))
         unlisted = {
             source.resource: f"{source.resource.group_resource} cannot be listed: {source.informer.last_error}"
-            for source in fresh
+            for source in added
             if not source.informer.synced.is_set()
         }
-        fresh = [source for source in fresh if source.resource not in unlisted]
+        added = [source for source in added if source.resource not in unlisted]
         entries = {resource: lens for resource, lens in entries.items() if resource not in unlisted}
         gone = [resource for resource in self.catalog.entries if resource not in entries]
         self.catalog.former |= {(each.group, each.kind): (each, self.catalog.entries[each]) for each in gone}
@@ -199,8 +199,8 @@ class CatalogSources:
         self.catalog.entries, self.catalog.unseen = entries, unseen
         for resource in gone:
             self._on_gone(resource)
-        for source in fresh:
+        for source in added:
             self._on_new(source)
-        for source in fresh:  # dispatch after all lists have ended, because an owner may be of any kind
+        for source in added:  # dispatch after all lists have ended, because an owner may be of any kind
             source.dispatch()
         return unlisted

@@ -13,6 +13,9 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.protocol import Object
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
+SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
+MANAGED_BY_LABEL: Final = "endpointslice.kubernetes.io/managed-by"
+HEADLESS_LABEL: Final = "service.kubernetes.io/headless"
 
 
 class Service(NamedTuple):
@@ -28,7 +31,7 @@ class Service(NamedTuple):
     type: Annotated[str | None, "spec.type"]
     cluster_ip: Annotated[str | None, "spec.clusterIP"]
     families: Annotated[list[str] | None, "spec.ipFamilies"]
-    not_ready_too: Annotated[bool | None, "spec.publishNotReadyAddresses"]
+    publishes_not_ready: Annotated[bool | None, "spec.publishNotReadyAddresses"]
     distribution: Annotated[str | None, "spec.trafficDistribution"]
     topology_mode: Annotated[str | None, "metadata.annotations['service.kubernetes.io/topology-mode']"]
     topology_hints: Annotated[str | None, "metadata.annotations['service.kubernetes.io/topology-aware-hints']"]
@@ -52,9 +55,8 @@ class Pod(NamedTuple):
     node: Annotated[str | None, "spec.nodeName"]
     hostname: Annotated[str | None, "spec.hostname"]
     subdomain: Annotated[str | None, "spec.subdomain"]
-    restart: Annotated[str | None, "spec.restartPolicy"]
     containers: Annotated[list[dict[str, Any]] | None, "spec.containers"]
-    inits: Annotated[list[dict[str, Any]] | None, "spec.initContainers"]
+    init_containers: Annotated[list[dict[str, Any]] | None, "spec.initContainers"]
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
@@ -91,7 +93,7 @@ def is_endpoint(pod: Pod, service: Service, *, terminating: bool) -> bool:
     """Whether the pod is an endpoint at all. terminating: include pods that are being deleted (slices mark them)."""
     if not pod.ips or pod.phase in ("Succeeded", "Failed"):
         return False
-    return pod.deleted is None or terminating or bool(service.not_ready_too)
+    return pod.deleted is None or terminating or bool(service.publishes_not_ready)
 
 
 class PortEncoder:
@@ -103,7 +105,7 @@ class PortEncoder:
         self._texts: dict[frozenset[tuple[tuple[str, str], int]], str] = {}
 
     def of(self, pod: Pod) -> str:
-        sidecars = [container for container in pod.inits or [] if container.get("restartPolicy") == "Always"]
+        sidecars = [container for container in pod.init_containers or [] if container.get("restartPolicy") == "Always"]
         numbers: dict[tuple[str, str], int] = {}
         for container in [*(pod.containers or []), *sidecars]:
             for port in container.get("ports") or []:

@@ -16,6 +16,7 @@ from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 from knarr.controllers.services._endpoints import (
+    HEADLESS_LABEL,
     POD_FIELDS,
     Pod,
     PortEncoder,
@@ -28,7 +29,6 @@ from knarr.controllers.services._endpoints import (
 
 _MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
-_HEADLESS: Final = "service.kubernetes.io/headless"
 _OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
 _ADDRESSES_MAX: Final = 1000
 
@@ -39,7 +39,7 @@ class Endpoints(NamedTuple):
     uid: str
     revision: int
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
-    over: Annotated[str | None, "metadata.annotations['endpoints.kubernetes.io/over-capacity']"]
+    over_capacity: Annotated[str | None, "metadata.annotations['endpoints.kubernetes.io/over-capacity']"]
     subsets: Annotated[list[dict[str, Any]] | None, "subsets"]
 
 
@@ -56,11 +56,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if not service.selector or service.type == "ExternalName" or service.deleted is not None:
         return plan
-    subsets, over, annotations = _subsets(views, service)
-    labels = {key: value for key, value in (service.labels or {}).items() if key not in (_HEADLESS, _MANAGED_BY)}
+    subsets, over_capacity, annotations = _subsets(views, service)
+    labels = {key: value for key, value in (service.labels or {}).items() if key not in (HEADLESS_LABEL, _MANAGED_BY)}
     labels[_MANAGED_BY] = _MANAGER
     if service.headless:
-        labels[_HEADLESS] = ""
+        labels[HEADLESS_LABEL] = ""
     body: Object = {
         "apiVersion": "v1",
         "kind": "Endpoints",
@@ -69,10 +69,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     }
     if found is None:
         plan.writes.append(Write("create", ENDPOINTS, namespace, body=body))
-    elif (_normalize_subsets(found.subsets), found.labels or {}, bool(found.over)) != (
-        _normalize_subsets(subsets),
-        labels,
-        over,
+    elif (
+        _normalize_subsets(found.subsets) != _normalize_subsets(subsets)
+        or (found.labels or {}) != labels
+        or bool(found.over_capacity) != over_capacity
     ):
         body["metadata"] |= {"uid": found.uid, "resourceVersion": str(found.revision)}
         plan.writes.append(Write("update", ENDPOINTS, namespace, name, body, uid=found.uid, revision=found.revision))
@@ -80,8 +80,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object]:
-    """Subsets by ports, with ready and not-ready addresses separated, in a stable order; whether addresses were
-    omitted; annotations."""
+    """Returns one subset for each set of ports, in a stable order, whether they were truncated, and the annotations."""
     family = (service.families or ["IPv4"])[0]
     groups: dict[str, tuple[list[Object], list[Object]]] = {}
     pods = [
@@ -90,9 +89,9 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
         if is_endpoint(pod, service, terminating=False) and pod.address(family)
     ]
     pods.sort(key=lambda pod: (not pod.is_ready, pod.name))
-    texts = PortEncoder(service)
+    port_encoder = PortEncoder(service)
     for pod in pods[:_ADDRESSES_MAX]:
-        ports_text = texts.of(pod)
+        ports_text = port_encoder.of(pod)
         if ports_text == "[]" and not service.headless:
             continue
         address: Object = {"ip": pod.address(family), "targetRef": target_ref(pod)}
@@ -101,9 +100,9 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
         if dns_hostname(pod, service):
             address["hostname"] = dns_hostname(pod, service)
         ready, not_ready = groups.setdefault(ports_text, ([], []))
-        if pod.is_ready or service.not_ready_too:
+        if pod.is_ready or service.publishes_not_ready:
             ready.append(address)
-        elif _is_listed(pod):
+        else:
             not_ready.append(address)
     subsets: list[Object] = []
     for ports_text, (ready, not_ready) in sorted(groups.items()):
@@ -115,19 +114,13 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
         ports = json.loads(ports_text)
         if ports:
             subset["ports"] = ports
-        if ready or not_ready:
-            subsets.append(subset)
-    over = len(pods) > _ADDRESSES_MAX
-    return subsets, over, trigger_time_annotation(service, pods) | ({_OVER_CAPACITY: "truncated"} if over else {})
-
-
-def _is_listed(pod: Pod) -> bool:
-    """Whether a pod is listed at all. Pods that can never become ready again are not."""
-    if pod.restart == "Never":
-        return pod.phase not in ("Failed", "Succeeded")
-    if pod.restart == "OnFailure":
-        return pod.phase != "Succeeded"
-    return True
+        subsets.append(subset)
+    over_capacity = len(pods) > _ADDRESSES_MAX
+    return (
+        subsets,
+        over_capacity,
+        trigger_time_annotation(service, pods) | ({_OVER_CAPACITY: "truncated"} if over_capacity else {}),
+    )
 
 
 def _normalize_subsets(subsets: list[Object] | None) -> list[str]:

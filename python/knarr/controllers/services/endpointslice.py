@@ -17,12 +17,16 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
+from knarr.controllers._plans import delete_object, reference_to
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
 from knarr.controllers.services._endpoints import (
+    HEADLESS_LABEL,
+    MANAGED_BY_LABEL,
     POD_FIELDS,
+    SERVICE_NAME_LABEL,
     Pod,
     PortEncoder,
     Service,
@@ -35,9 +39,6 @@ from knarr.controllers.services._endpoints import (
 from knarr.controllers.services._topology import Node, NoHints, assign_zone_hints, zone_shares
 
 MANAGER: Final = "endpointslice-controller.k8s.io"
-_SERVICE: Final = "kubernetes.io/service-name"
-_MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
-_HEADLESS: Final = "service.kubernetes.io/headless"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ENDPOINTS_MAX: Final = 100
 _ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
@@ -62,19 +63,18 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)
-    mine = {"matchLabels": {_SERVICE: name, _MANAGED_BY: MANAGER}}
-    slices = [row for row in views[Slice].selected(mine, namespace) if row.deleted is None]
+    selector = {"matchLabels": {SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MANAGER}}
+    slices = [row for row in views[Slice].selected(selector, namespace) if row.deleted is None]
     written: dict[str, datetime] = views.memory.setdefault("written", {})
     if service is None or service.type == "ExternalName":
         written.pop(key, None)
         views.memory.pop(key, None)
         # The garbage collector deletes the slices of deleted Services; an ExternalName needs none.
         if service is not None:
-            plan.writes += [_delete_slice(row) for row in slices]
+            plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices]
         return plan
     if not service.selector or service.deleted is not None:
         return plan
-    labels = _slice_labels(service)
     pods = [
         pod
         for pod in views[Pod].labelled(service.selector, service.namespace)
@@ -86,7 +86,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         _add_zone_hints(views, plan, service, wanted)
     else:
         views.memory.pop(key, None)
-    marks = (labels, trigger_time_annotation(service, pods))
+    metadata = {
+        "labels": _slice_labels(service),
+        "annotations": trigger_time_annotation(service, pods),
+        "ownerReferences": [controller_reference(SERVICES, service.name, service.uid)],
+    }
     taken: set[str] = set()
     by_ports: dict[object, list[Slice]] = {}
     for row in slices:
@@ -95,8 +99,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         ports = json.loads(ports_text)
         fitting = by_ports.get((family, ports_key(ports)), [])
         taken.update(row.uid for row in fitting)
-        _sync_slices(plan, service, family, ports, endpoints, fitting, marks)
-    plan.writes += [_delete_slice(row) for row in slices if row.uid not in taken]
+        template = {
+            "apiVersion": ENDPOINT_SLICES.api_version,
+            "kind": ENDPOINT_SLICES.kind,
+            "metadata": metadata,
+            "addressType": family,
+            "ports": ports,
+        }
+        _sync_slices(plan, service, template, endpoints, fitting)
+    plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices if row.uid not in taken]
     nodes = len(views[Node])
     if plan.writes and nodes >= _BATCHING_NODES_MIN:
         left = nodes / _NODES_PER_SECOND - (now - written.get(key, datetime.min.replace(tzinfo=UTC))).total_seconds()
@@ -110,9 +121,9 @@ def _desired_endpoints(views: Views, service: Service, pods: list[Pod]) -> dict[
     """Endpoints by pod uid, for each family and set of ports. A family without pods has one empty set."""
     families = service.families or ["IPv4"]
     wanted: dict[tuple[str, str], dict[str, Object]] = {}
-    texts = PortEncoder(service)
+    port_encoder = PortEncoder(service)
     for pod in pods:
-        ports = texts.of(pod)
+        ports = port_encoder.of(pod)
         for family in families:
             address = pod.address(family)
             if address:
@@ -129,7 +140,7 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
     endpoint: Object = {
         "addresses": [address],
         "conditions": {
-            "ready": bool(service.not_ready_too) or (serving and not terminating),
+            "ready": bool(service.publishes_not_ready) or (serving and not terminating),
             "serving": serving,
             "terminating": terminating,
         },
@@ -160,8 +171,8 @@ def _add_zone_hints(
 ) -> None:
     """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
     shares = zone_shares(views[Node].all())
-    told: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
-    about = reference(SERVICES, service.namespace, service.name, service.uid)
+    last_messages: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
+    about = reference_to(SERVICES, service)
     for family in sorted({family for family, _ in desired}):
         endpoints = {uid: each for (own, _), group in desired.items() if own == family for uid, each in group.items()}
         ready = [endpoints[uid] for uid in sorted(endpoints) if endpoints[uid]["conditions"]["ready"]]
@@ -174,21 +185,16 @@ def _add_zone_hints(
             event = Event(about, "TopologyAwareHintsEnabled", text)
         except NoHints as why:
             event = Event(about, "TopologyAwareHintsDisabled", f"{why}, addressType: {family}", "Warning")
-        if told.get(family) != event.message:
-            told[family] = event.message
+        if last_messages.get(family) != event.message:
+            last_messages[family] = event.message
             plan.events.append(event)
 
 
 def _sync_slices(
-    plan: Plan,
-    service: Service,
-    family: str,
-    ports: list[Object],
-    wanted: dict[str, Object],
-    slices: list[Slice],
-    marks: tuple[dict[str, str], Object],
+    plan: Plan, service: Service, template: Object, wanted: dict[str, Object], slices: list[Slice]
 ) -> None:
-    """Writes that give these slices the wanted contents. marks: their labels and annotations."""
+    """Distribute the `wanted` endpoints over existing and new slices. `template` has the slices' other fields."""
+    labels = template["metadata"]["labels"]
     left = dict(wanted)
     after: dict[str, list[Object]] = {}
     for row in slices:
@@ -198,7 +204,7 @@ def _sync_slices(
             if uid in left:
                 kept.append(left.pop(uid))
         after[row.uid] = kept
-    changed = {row.uid for row in slices if after[row.uid] != (row.endpoints or []) or (row.labels or {}) != marks[0]}
+    changed = {row.uid for row in slices if after[row.uid] != (row.endpoints or []) or (row.labels or {}) != labels}
     new = [left[uid] for uid in left]
     # New endpoints go to slices that are written anyway, fullest first, then to any with room.
     by_room = sorted(slices, key=lambda row: (row.uid not in changed, -len(after[row.uid]), row.name))
@@ -212,10 +218,9 @@ def _sync_slices(
     spare = len(empty) == len(slices) and not new  # a Service without endpoints keeps one empty slice
     for row in slices:
         if not after[row.uid] and not (spare and row is empty[0]):
-            plan.writes.append(_delete_slice(row))
+            plan.writes.append(delete_object(ENDPOINT_SLICES, row))
         elif row.uid in changed:
-            body = _slice_body(service, family, ports, after[row.uid], marks)
-            body["metadata"] |= {"name": row.name, "uid": row.uid, "resourceVersion": str(row.revision)}
+            body = _slice_body(template, after[row.uid], name=row.name, uid=row.uid, resourceVersion=str(row.revision))
             plan.writes.append(
                 Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
             )
@@ -223,40 +228,22 @@ def _sync_slices(
     if not slices and not chunks:
         chunks = [[]]
     for chunk in chunks:
-        body = _slice_body(service, family, ports, chunk, marks)
-        body["metadata"]["generateName"] = f"{service.name}-"
+        body = _slice_body(template, chunk, generateName=f"{service.name}-")
         plan.writes.append(Write("create", ENDPOINT_SLICES, service.namespace, body=body))
 
 
-def _slice_body(
-    service: Service, family: str, ports: list[Object], endpoints: list[Object], marks: tuple[dict[str, str], Object]
-) -> Object:
-    return {
-        "apiVersion": ENDPOINT_SLICES.api_version,
-        "kind": ENDPOINT_SLICES.kind,
-        "metadata": {
-            "labels": marks[0],
-            "annotations": marks[1],
-            "ownerReferences": [controller_reference(SERVICES, service.name, service.uid)],
-        },
-        "addressType": family,
-        "endpoints": endpoints,
-        "ports": ports,
-    }
+def _slice_body(template: Object, endpoints: list[Object], **metadata: str) -> Object:
+    return template | {"metadata": template["metadata"] | metadata, "endpoints": endpoints}
 
 
 def _slice_labels(service: Service) -> dict[str, str]:
     """The slice's labels: those of the Service, plus the service-name, managed-by and headless labels."""
-    reserved = {_SERVICE, _MANAGED_BY, _HEADLESS}
+    reserved = {SERVICE_NAME_LABEL, MANAGED_BY_LABEL, HEADLESS_LABEL}
     labels = {key: value for key, value in (service.labels or {}).items() if key not in reserved}
-    labels |= {_SERVICE: service.name, _MANAGED_BY: MANAGER}
+    labels |= {SERVICE_NAME_LABEL: service.name, MANAGED_BY_LABEL: MANAGER}
     if service.headless:
-        labels[_HEADLESS] = ""
+        labels[HEADLESS_LABEL] = ""
     return labels
-
-
-def _delete_slice(row: Slice) -> Write:
-    return Write("delete", ENDPOINT_SLICES, row.namespace, row.name, uid=row.uid, missing_ok=True)
 
 
 CONTROLLER = Controller(
@@ -265,7 +252,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(SERVICES, Service, (Itself(),)),
         Watch(PODS, Pod, (SelectedBy(Service, "spec.selector", plain=True, fields=POD_FIELDS),), labels=True),
-        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(_SERVICE),), labels=True),
+        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(SERVICE_NAME_LABEL),), labels=True),
         Watch(NODES, Node),
     ),
     writes=(Writes(ENDPOINT_SLICES, ("create", "delete", "update")),),

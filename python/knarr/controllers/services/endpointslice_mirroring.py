@@ -15,16 +15,15 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, SERVICES
+from knarr.controllers._plans import delete_object
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel
-from knarr.controllers.services._endpoints import TRIGGER_TIME, Service, ports_key
+from knarr.controllers.services._endpoints import MANAGED_BY_LABEL, SERVICE_NAME_LABEL, TRIGGER_TIME, Service, ports_key
 from knarr.network.values import parse_address
 
 MANAGER: Final = "endpointslicemirroring-controller.k8s.io"
-_SERVICE: Final = "kubernetes.io/service-name"
-_MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _SKIP: Final = "endpointslice.kubernetes.io/skip-mirror"
 _LEADER: Final = "control-plane.alpha.kubernetes.io/leader"
 _NOT_COPIED: Final = (
@@ -60,8 +59,6 @@ class Slice(NamedTuple):
 
 
 class _DesiredSlice(NamedTuple):
-    """The wanted contents of one slice."""
-
     family: str
     ports: list[Object]
     endpoints: dict[str, Object]  # by address
@@ -73,10 +70,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace, name = split(key)
     found = views[Endpoints].get(namespace, name)
     service = views[Service].get(namespace, name)
-    mine = {"matchLabels": {_SERVICE: name, _MANAGED_BY: MANAGER}}
-    left = [row for row in views[Slice].selected(mine, namespace) if row.deleted is None]
+    selector = {"matchLabels": {SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MANAGER}}
+    left = [row for row in views[Slice].selected(selector, namespace) if row.deleted is None]
     if found is None or not _should_mirror(found) or service is None or service.selector:
-        plan.writes += [_delete_slice(row) for row in left]
+        plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in left]
         return plan
     if found.deleted is not None:
         return plan
@@ -103,7 +100,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         body = _slice_body(found, group)
         body["metadata"]["generateName"] = f"{name}-"
         plan.writes.append(Write("create", ENDPOINT_SLICES, namespace, body=body))
-    plan.writes += [_delete_slice(row) for rows in unused.values() for row in reversed(rows.values())]
+    plan.writes += [delete_object(ENDPOINT_SLICES, row) for rows in unused.values() for row in reversed(rows.values())]
     if skipped and plan.writes:
         text = f"A max of {_ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
         regarding = reference(ENDPOINTS, namespace, name, found.uid)
@@ -154,7 +151,7 @@ def _endpoint(ip: str, address: Object, ready: bool) -> Object:
 
 
 def _labels(found: Endpoints) -> dict[str, str]:
-    return {**(found.labels or {}), _SERVICE: found.name, _MANAGED_BY: MANAGER}
+    return {**(found.labels or {}), SERVICE_NAME_LABEL: found.name, MANAGED_BY_LABEL: MANAGER}
 
 
 def _annotations(found: Endpoints) -> dict[str, str]:
@@ -198,17 +195,13 @@ def _update_slice(row: Slice, found: Endpoints, group: _DesiredSlice) -> Write:
     return Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
 
 
-def _delete_slice(row: Slice) -> Write:
-    return Write("delete", ENDPOINT_SLICES, row.namespace, row.name, uid=row.uid, missing_ok=True)
-
-
 CONTROLLER = Controller(
     name="endpointslice-mirroring",
     account="endpointslicemirroring-controller",
     watches=(
         Watch(ENDPOINTS, Endpoints, (Itself(),)),
         Watch(SERVICES, Service, (Itself(),)),
-        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(_SERVICE),), labels=True),
+        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(SERVICE_NAME_LABEL),), labels=True),
     ),
     writes=(Writes(ENDPOINT_SLICES, ("create", "delete", "update")),),
     reconcile=reconcile,

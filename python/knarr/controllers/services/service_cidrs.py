@@ -11,7 +11,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers._plans import patch_status
+from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
@@ -34,13 +35,6 @@ class Range(NamedTuple):
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     cidrs: Annotated[list[str] | None, "spec.cidrs"]
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
-
-
-class Address(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -80,8 +74,7 @@ def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, mes
     new: Object = {"type": "Ready", "status": status, "reason": reason, "message": message}
     others = [one for one in found.conditions or () if one["type"] != "Ready"]
     body = {"status": {"conditions": [*others, new | {"lastTransitionTime": format_time(now)}]}}
-    where = (SERVICE_CIDRS, "", found.name, body, "status")
-    plan.writes.append(Write("patch", *where, uid=found.uid, group=1, missing_ok=True))
+    plan.writes.append(patch_status(SERVICE_CIDRS, found, body, group=1, missing_ok=True))
 
 
 def _is_needed(views: Views, found: Range) -> bool:
@@ -90,7 +83,7 @@ def _is_needed(views: Views, found: Range) -> bool:
     others = [network for one in views[Range].all() if one.uid != found.uid for network in _networks(one)]
     if all(any(_contains(other, network) for other in others) for network in ranges):
         return False
-    addresses = (ip_address(one.name) for one in views[Address].all())
+    addresses = (ip_address(one.name) for one in views[Identity].all())
     return any(
         any(address in network for network in ranges) and not any(address in other for other in others)
         for address in addresses
@@ -108,7 +101,7 @@ def _contains(outer: IPv4Network | IPv6Network, inner: IPv4Network | IPv6Network
 CONTROLLER = Controller(
     name="service-cidr",
     account="service-cidrs-controller",
-    watches=(Watch(SERVICE_CIDRS, Range, (Itself(),)), Watch(IP_ADDRESSES, Address, (Every(Range),))),
+    watches=(Watch(SERVICE_CIDRS, Range, (Itself(),)), Watch(IP_ADDRESSES, Identity, (Every(Range),))),
     writes=(Writes(SERVICE_CIDRS, ("patch",)), Writes(SERVICE_CIDRS, ("patch",), "status", ("status",))),
     reconcile=reconcile,
 )

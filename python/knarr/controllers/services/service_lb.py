@@ -20,14 +20,15 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
+from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
+from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
 from knarr.network.values import parse_address
 
 _EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
-_SERVICE: Final = "kubernetes.io/service-name"
 _BALANCERS: Final = ("spec.type", "LoadBalancer")
 _PENDING_SECONDS: Final = 10.0
 """Time until a pending Service is checked again."""
@@ -117,7 +118,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.requeue_after = _PENDING_SECONDS
         if views.memory.get(key) != why:
             text = f"Error syncing load balancer: failed to ensure load balancer: {why}"
-            plan.events.append(Event(_reference(service), "SyncLoadBalancerFailed", text, "Warning"))
+            plan.events.append(Event(reference_to(SERVICES, service), "SyncLoadBalancerFailed", text, "Warning"))
         views.memory[key] = why
     else:
         views.memory.pop(key, None)
@@ -171,7 +172,7 @@ def _conflict_message(port: Port, where: str) -> str:
 
 def _nodes_with_endpoints(views: Views, service: Service) -> set[str]:
     """Names of the nodes with a ready endpoint. The others drop external packets."""
-    slices = views[Slice].selected({"matchLabels": {_SERVICE: service.name}}, service.namespace)
+    slices = views[Slice].selected({"matchLabels": {SERVICE_NAME_LABEL: service.name}}, service.namespace)
     endpoints = [each for row in slices for each in row.endpoints or ()]
     return {each["nodeName"] for each in endpoints if each.get("nodeName") and _is_ready(each)}
 
@@ -180,24 +181,12 @@ def _is_ready(endpoint: Object) -> bool:
     return (endpoint.get("conditions") or {}).get("ready") is not False
 
 
-def _reference(service: Service) -> Object:
-    return reference(SERVICES, service.namespace, service.name, service.uid)
-
-
 def _status_write(service: Service, addresses: list[str]) -> Write:
     ports = [{"port": port, "protocol": protocol} for protocol, port in sorted(service.wanted)]
     ingress = [{"ip": address, "ipMode": "VIP", "ports": ports} for address in addresses]
-    done = Event(_reference(service), "EnsuredLoadBalancer", "Ensured load balancer")
-    return Write(
-        "patch",
-        SERVICES,
-        service.namespace,
-        service.name,
-        {"status": {"loadBalancer": {"ingress": ingress or None}}},
-        "status",
-        uid=service.uid,
-        on_success=done if addresses and not service.ingress else None,
-    )
+    done = Event(reference_to(SERVICES, service), "EnsuredLoadBalancer", "Ensured load balancer")
+    body = {"status": {"loadBalancer": {"ingress": ingress or None}}}
+    return patch_status(SERVICES, service, body, on_success=done if addresses and not service.ingress else None)
 
 
 CONTROLLER = Controller(
@@ -206,7 +195,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(SERVICES, Service, (Itself(),)),
         Watch(NODES, Node, (Every(Service, _BALANCERS),)),
-        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(_SERVICE),), labels=True),
+        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(SERVICE_NAME_LABEL),), labels=True),
     ),
     writes=(Writes(SERVICES, ("patch",), "status", fields=("status.loadBalancer",)),),
     reconcile=reconcile,

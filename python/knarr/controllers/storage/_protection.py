@@ -5,13 +5,11 @@ from __future__ import annotations
 from typing import Protocol
 
 from knarr.client.protocol import Resource
-from knarr.controllers._ownership import Row
+from knarr.controllers._plans import Row, patch_object
 from knarr.controllers.runtime.plan import Write
 
 
 class FinalizerRow(Row, Protocol):
-    """A row with its finalizers."""
-
     @property
     def revision(self) -> int: ...
     @property
@@ -38,4 +36,4 @@ def unprotect(resource: Resource, row: FinalizerRow, finalizer: str) -> Write:
 
 def _set_finalizers(resource: Resource, row: FinalizerRow, finalizers: list[str]) -> Write:
     body = {"metadata": {"finalizers": finalizers or None}}
-    return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, missing_ok=True)
+    return patch_object(resource, row, body, revision=row.revision, missing_ok=True)

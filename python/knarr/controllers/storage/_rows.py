@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
+from knarr.controllers._plans import patch_object
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Write
 
@@ -164,23 +165,12 @@ def require_claim_unchanged(claim: Claim) -> Write:
 
 def patch_claim(claim: Claim, body: Object, group: int = 0) -> Write:
     """A patch of the claim that fails if the claim has changed since it was read."""
-    return Write(
-        "patch",
-        PERSISTENT_VOLUME_CLAIMS,
-        claim.namespace,
-        claim.name,
-        body,
-        uid=claim.uid,
-        revision=claim.revision,
-        group=group,
-    )
+    return patch_object(PERSISTENT_VOLUME_CLAIMS, claim, body, revision=claim.revision, group=group)
 
 
 def patch_volume(volume: Volume, body: Object, group: int = 0) -> Write:
     """A patch of the volume that fails if the volume has changed since it was read."""
-    return Write(
-        "patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=group
-    )
+    return patch_object(PERSISTENT_VOLUMES, volume, body, revision=volume.revision, group=group)
 
 
 def clear_selected_node(claim: Claim) -> Write:

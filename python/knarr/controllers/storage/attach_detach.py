@@ -26,9 +26,10 @@ from knarr.client.resources import (
     PODS,
     VOLUME_ATTACHMENTS,
 )
+from knarr.controllers._plans import delete_object, reference_to, requeue
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.controllers.storage._rows import Volume
 from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
@@ -106,7 +107,7 @@ class DesiredAttachment:
         return unique_name(self.volume.get("csi")["driver"], self.volume.get("csi")["volumeHandle"])
 
     def events(self, reason: str, text: str, kind: Any = "Warning") -> list[Event]:
-        return [Event(reference(PODS, pod.namespace, pod.name, pod.uid), reason, text, kind) for pod in self.pods]
+        return [Event(reference_to(PODS, pod), reason, text, kind) for pod in self.pods]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -143,7 +144,7 @@ def _attachable_volume(views: Views, plan: Plan, claim: Claim) -> Volume | None:
         return None
     volume = views[Volume].get("", (claim.spec or {}).get("volumeName") or "")
     if volume is None or (volume.get("claimRef") or {}).get("uid") != claim.uid:
-        _requeue(plan, _RETRY_SECONDS)  # the view of volumes is behind
+        requeue(plan, _RETRY_SECONDS)  # the view of volumes is behind
         return None
     if not volume.get("csi"):
         return None
@@ -157,9 +158,8 @@ def _desired_attachments(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[
         if not pod.node or pod.phase in ("Succeeded", "Failed"):
             continue
         for claim in _pod_claims(views, pod):
-            if (volume := _attachable_volume(views, plan, claim)) is not None and views[Node].get(
-                "", pod.node
-            ) is not None:
+            volume = _attachable_volume(views, plan, claim)
+            if volume is not None and views[Node].get("", pod.node) is not None:
                 demand = DesiredAttachment(volume, pod.node)
                 found.setdefault((demand.unique_name, pod.node), demand).pods.append(pod)
     return list(found.values())
@@ -182,7 +182,7 @@ def _attach(views: Views, plan: Plan, key: str, demands: list[DesiredAttachment]
                 plan.events += demand.events(
                     "FailedAttachVolume", f'Multi-Attach error for volume "{demand.volume.name}" {why}'
                 )
-            _requeue(plan, _RETRY_SECONDS)
+            requeue(plan, _RETRY_SECONDS)
         else:
             taken.add(demand.unique_name)
             plan.writes.append(Write("create", VOLUME_ATTACHMENTS, body=_new_attachment(demand), exists_ok=True))
@@ -267,9 +267,7 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Desired
         entries += [{"name": each, "devicePath": ""} for each in sorted(attached - listed)]
         status = {"status": {"volumesAttached": entries or None}}
         plan.writes.append(Write("patch", NODES, "", name, status, "status", uid=node.uid, revision=node.revision))
-    plan.writes += [
-        Write("delete", VOLUME_ATTACHMENTS, "", a.name, uid=a.uid, group=1, missing_ok=True) for a in detach
-    ]
+    plan.writes += [delete_object(VOLUME_ATTACHMENTS, a, group=1) for a in detach]
 
 
 def _progress_events(demand: DesiredAttachment, attachment: Attachment, listed: bool) -> list[Event]:
@@ -289,13 +287,9 @@ def _may_detach(plan: Plan, node: Node | None, volume: str, unneeded_seconds: fl
         if node.ready == "True":
             return False
     if unneeded_seconds < UNMOUNT_SECONDS_MAX:
-        _requeue(plan, UNMOUNT_SECONDS_MAX - unneeded_seconds)
+        requeue(plan, UNMOUNT_SECONDS_MAX - unneeded_seconds)
         return False
     return True
-
-
-def _requeue(plan: Plan, seconds: float) -> None:
-    plan.requeue_after = min(plan.requeue_after or seconds, seconds)
 
 
 def _set_or_clear_memory(views: Views, key: str, value: object) -> None:

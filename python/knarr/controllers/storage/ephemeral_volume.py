@@ -8,9 +8,10 @@ from typing import Annotated, Any, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
+from knarr.controllers._plans import reference_to
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.storage._rows import controller_uid
 
@@ -77,7 +78,7 @@ def _ensure_claim(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
 
 
 def _failed_binding_event(pod: Pod, volume: Object, why: str) -> Event:
-    regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+    regarding = reference_to(PODS, pod)
     return Event(regarding, "FailedBinding", f"ephemeral volume {volume['name']}: {why}", "Warning")
 
 

@@ -20,6 +20,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
+from knarr.controllers._plans import patch_object, reference_to
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -68,7 +69,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace, name = split(key)
     if not namespace:
         if (node := views[Node].get("", name)) is not None:
-            _mark_listed(views, plan, node)
+            _mark_node_volumes_created(views, plan, node)
         if (volume := views[Volume].get("", name)) is not None:
             _sync_volume(views, plan, volume)
         elif not name.startswith("pvc-"):
@@ -81,7 +82,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
                 plan.writes = [require_claim_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
         return plan
     if (pod := views[Pod].get(namespace, name)) is not None:
-        _mark_used(views, plan, pod)
+        _mark_pod_volumes_created(views, plan, pod)
     if (claim := views[Claim].get(namespace, name)) is not None:
         if _needs_volume(views, claim):
             _provision(views, plan, claim)
@@ -100,7 +101,7 @@ def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
     if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
         _expand(plan, claim, volume)
     if not plan.writes and not volume.annotation(CREATED) and (node := _node_of(views, volume)) is not None:
-        _mark_listed(views, plan, node, only=volume.name)
+        _mark_node_volumes_created(views, plan, node, only=volume.name)
 
 
 def _sync_finalizer(plan: Plan, volume: Volume) -> None:
@@ -114,7 +115,7 @@ def _sync_finalizer(plan: Plan, volume: Volume) -> None:
         plan.writes += protect(PERSISTENT_VOLUMES, volume, FINALIZER)
 
 
-def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
+def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str = "") -> None:
     """Mark the volumes that a Node lists as created. It is trusted only for its own volumes."""
     names = set((node.created_volumes or "").split(","))
     for name in sorted(names & {only} if only else names):
@@ -123,7 +124,7 @@ def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
             _mark_created(plan, volume)
 
 
-def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
+def _mark_pod_volumes_created(views: Views, plan: Plan, pod: Pod) -> None:
     """Mark a started pod's volumes as created, for older agents that list none. Hollow nodes create no folders."""
     node = views[Node].get("", pod.node or "")
     if pod.phase not in ("Running", "Succeeded") or node is None or (node.runtime or "").startswith("hollow:"):
@@ -140,7 +141,7 @@ def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
 def _mark_created(plan: Plan, volume: Volume) -> None:
     if volume.annotation(PROVISIONED_BY) == NAME and not volume.annotation(CREATED):
         body = {"metadata": {"annotations": {CREATED: "true"}}}
-        plan.writes.append(Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
+        plan.writes.append(patch_object(PERSISTENT_VOLUMES, volume, body, missing_ok=True))
 
 
 def _needs_volume(views: Views, claim: Claim) -> bool:
@@ -154,27 +155,27 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
     if found is None or found.provisioner != NAME or (found.waits_for_consumer and not chosen):
         return
     node = views[Node].get("", chosen)
-    regarding = reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid)
-    wrong = ""
+    regarding = reference_to(PERSISTENT_VOLUME_CLAIMS, claim)
+    problem = ""
     if not chosen:
-        wrong = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
+        problem = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
     elif node is None:
-        wrong = f'node "{chosen}" not found'
+        problem = f'node "{chosen}" not found'
         plan.writes.append(clear_selected_node(claim))
     elif not node.folder:
-        wrong = f"node {chosen} does not report its volume directory"
+        problem = f"node {chosen} does not report its volume directory"
     elif set(claim.get("accessModes") or ()) - {"ReadWriteOnce", "ReadWriteOncePod"}:
-        wrong = "a volume on one node can only be ReadWriteOnce or ReadWriteOncePod"
+        problem = "a volume on one node can only be ReadWriteOnce or ReadWriteOncePod"
     elif claim.get("volumeMode") == "Block":
-        wrong = "block volumes are not supported"
+        problem = "block volumes are not supported"
     elif claim.get("dataSource") or claim.get("dataSourceRef"):
-        wrong = "dataSource is not supported"
+        problem = "dataSource is not supported"
     elif claim.get("volumeAttributesClassName"):
-        wrong = "volumeAttributesClassName is not supported"
+        problem = "volumeAttributesClassName is not supported"
     elif any((claim.get("selector") or {}).values()):
-        wrong = "a selector only chooses among existing volumes"
-    if wrong or node is None:
-        text = f'failed to provision volume with StorageClass "{found.name}": {wrong}'
+        problem = "a selector only chooses among existing volumes"
+    if problem or node is None:
+        text = f'failed to provision volume with StorageClass "{found.name}": {problem}'
         plan.events.append(Event(regarding, "ProvisioningFailed", text, "Warning"))
         return
     if found.parameters:
@@ -254,7 +255,7 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
         plan.writes.append(replace(delete, group=4, missing_ok=True))
     if has_finalizer:
         body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [FINALIZER]}}
-        finish = Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, patch_type="strategic", uid=volume.uid)
+        finish = patch_object(PERSISTENT_VOLUMES, volume, body, patch_type="strategic")
         plan.writes.append(replace(finish, group=5, missing_ok=True))
 
 

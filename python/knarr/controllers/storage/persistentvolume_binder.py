@@ -22,9 +22,10 @@ from typing import Final, Literal
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
+from knarr.controllers._plans import reference_to
 from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.controllers.storage._matching import NO_PROVISIONER, Matcher, mismatch_reason, modes_differ
 from knarr.controllers.storage._rows import (
@@ -211,7 +212,7 @@ class _Binder:
         is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
         if is_taken_now:
             ref = {
-                **reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid),
+                **reference_to(PERSISTENT_VOLUME_CLAIMS, claim),
                 "resourceVersion": str(claim.revision),
             }
             body: Object = {"spec": {"claimRef": ref}}
@@ -336,7 +337,7 @@ def _mode_mismatch_events(claim: Claim, volume: Volume) -> list[Event]:
 
 def _event(row: Claim | Volume, reason: str, text: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
     resource = PERSISTENT_VOLUME_CLAIMS if isinstance(row, Claim) else PERSISTENT_VOLUMES
-    return Event(reference(resource, row.namespace, row.name, row.uid), reason, text, kind)
+    return Event(reference_to(resource, row), reason, text, kind)
 
 
 def _claim_status_patch(claim: Claim, status: Object) -> Write:

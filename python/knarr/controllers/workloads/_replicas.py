@@ -18,10 +18,17 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
-from knarr.controllers._pods import pod_from_template, pods_per_plan_max, seconds_until_available
+from knarr.controllers._plans import patch_status, reference_to
+from knarr.controllers._pods import (
+    create_pods,
+    delete_pod,
+    pod_from_template,
+    pods_per_plan_max,
+    seconds_until_available,
+)
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
+from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.kits.text.timestamps import format_time, time_or_none
 
@@ -81,8 +88,7 @@ class PodGroup(NamedTuple):
 
 
 class ReadyGroup(NamedTuple):
-    """Pods that became ready in the same second; needed only if a pod must be ready for some time to count as
-    available."""
+    """Pods that became ready in the same second. These counts are read only if minReadySeconds is set."""
 
     number: int
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
@@ -103,13 +109,12 @@ class OwnerParent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """The differences between the two kinds."""
+    """Reconciles either ReplicaSets or ReplicationControllers."""
 
     resource: Resource
     labels: bool = False  # the selector is a map of labels, not a LabelSelector
 
     def controller(self, name: str, account: str) -> Controller:
-        """The declaration of its controller."""
         kind, group = self.resource.kind, self.resource.group
         changed = ("metadata.labels", "metadata.ownerReferences")
         selected = SelectedBy(Owner, "spec.selector", plain=self.labels, orphans=True, fields=changed)
@@ -147,11 +152,9 @@ class Replicas:
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
             return Plan(claims)  # the counts depend on these writes, which wake the key again
         work = _ReconcileState(self.resource, views, plan, found, selector, now)
-        active = [
-            alike for alike in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(alike)
-        ]
+        active = [pods for pods in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(pods)]
         if found.deleted is None:
-            _scale_pods(work, sum(alike.number for alike in active))
+            _scale_pods(work, sum(pods.number for pods in active))
         _write_status(work, active)
         return plan
 
@@ -177,8 +180,6 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True)
 class _ReconcileState:
-    """The state of one reconcile."""
-
     resource: Resource
     views: Views
     plan: Plan
@@ -196,36 +197,17 @@ def _scale_pods(work: _ReconcileState, active: int) -> None:
     plan, found = work.plan, work.found
     wanted = 1 if found.replicas is None else found.replicas
     missing = wanted - active
-    regarding = reference(work.resource, found.namespace, found.name, found.uid)
+    regarding = reference_to(work.resource, found)
     if missing > 0:
-        made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
-        failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
         body = pod_from_template(found.template, controller_reference(work.resource, found.name, found.uid))
-        for group in slow_start(min(missing, _BURST, pods_per_plan_max(body))):
-            plan.writes.append(
-                Write("create", PODS, found.namespace, body=body, group=group, on_success=made, on_failure=failed)
-            )
+        plan.writes += create_pods(regarding, [body] * min(missing, _BURST, pods_per_plan_max(body)))
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
         owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
         ranked = sort_for_deletion(
             in_same_namespace(found, owned), _related_pods_per_node(work.views, found), work.now, found.min_ready or 0
         )
-        for pod in ranked[: min(-missing, _BURST)]:
-            done = Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}")
-            failed = Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning")
-            plan.writes.append(
-                Write(
-                    "delete",
-                    PODS,
-                    pod.namespace,
-                    pod.name,
-                    uid=pod.uid,
-                    missing_ok=True,
-                    on_success=done,
-                    on_failure=failed,
-                )
-            )
+        plan.writes += (delete_pod(regarding, pod) for pod in ranked[: min(-missing, _BURST)])
     if missing:
         plan.report.append(f"{active} pods, {wanted} wanted")
 
@@ -308,10 +290,10 @@ def _count_available(work: _ReconcileState, ready: int) -> int:
 def _write_status(work: _ReconcileState, active: list[PodGroup]) -> None:
     resource, plan, found, now = work.resource, work.plan, work.found, work.now
     template = (((found.template or {}).get("metadata") or {}).get("labels") or {}).items()
-    ready = sum(alike.number for alike in active if alike.ready == "True")
+    ready = sum(pods.number for pods in active if pods.ready == "True")
     status: Object = {
-        "replicas": sum(alike.number for alike in active),
-        "fullyLabeledReplicas": sum(alike.number for alike in active if template <= (alike.labels or {}).items()),
+        "replicas": sum(pods.number for pods in active),
+        "fullyLabeledReplicas": sum(pods.number for pods in active if template <= (pods.labels or {}).items()),
         "readyReplicas": ready,
         "availableReplicas": _count_available(work, ready),
         "observedGeneration": found.generation or 0,
@@ -319,8 +301,7 @@ def _write_status(work: _ReconcileState, active: list[PodGroup]) -> None:
     before = found.status or {}
     creating = any(write.verb == "create" for write in plan.writes)
     conditions = before.get("conditions") or []
-    # The condition of a failure is removed when a reconcile has nothing left to do; it stays while pods are being
-    # created.
+    # Keep the ReplicaFailure condition only while pods are still being created.
     kept = conditions if creating else [c for c in conditions if c.get("type") != "ReplicaFailure"]
     if any(before.get(field, 0) != status[field] for field in _COUNTS) or kept != conditions:
         plan.writes.append(_status_write(resource, found, status | {"conditions": kept}, group=99 if creating else 2))
@@ -343,15 +324,4 @@ def _write_status(work: _ReconcileState, active: list[PodGroup]) -> None:
 
 
 def _status_write(resource: Resource, found: Owner, status: Object, group: int) -> Write:
-    return Write(
-        "patch",
-        resource,
-        found.namespace,
-        found.name,
-        {"status": status},
-        "status",
-        uid=found.uid,
-        revision=found.revision,
-        group=group,
-        missing_ok=True,
-    )
+    return patch_status(resource, found, {"status": status}, revision=found.revision, group=group, missing_ok=True)

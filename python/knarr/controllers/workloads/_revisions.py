@@ -17,6 +17,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, controlled_rows
+from knarr.controllers._plans import Row, delete_object, patch_object
 from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
 from knarr.controllers.runtime.objects import adopt, controller_reference, safe_encode_hash
 from knarr.controllers.runtime.plan import Plan, Write
@@ -26,8 +27,6 @@ _PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
 
 
 class Revision(NamedTuple):
-    """A ControllerRevision."""
-
     namespace: str
     name: str
     uid: str
@@ -49,15 +48,9 @@ class Revision(NamedTuple):
         return (self.labels or {}).get(label, self.name)
 
 
-class RevisionOwner(Protocol):
+class RevisionOwner(Row, Protocol):
     """The fields of a StatefulSet or a DaemonSet that are read here."""
 
-    @property
-    def namespace(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def uid(self) -> str: ...
     @property
     def annotations(self) -> dict[str, str] | None: ...
     @property
@@ -79,15 +72,15 @@ class LatestRevision:
 
 
 def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
-    """Revisions wake their set, and the sets that may adopt them or are waiting for their name."""
+    """The watches of revisions. A change wakes the owner, and sets that may adopt the revision or need its name."""
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
     return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True), Watch(CONTROLLER_REVISIONS, Identity)
 
 
 def revision_data(template: dict[str, Any] | None) -> Object:
-    """What a revision holds of this template, in the order in which kube-controller-manager writes it: clients find the
-    revision of a template by comparing the text."""
+    """The `data` of a template's revision. Its keys are in kube-controller-manager's order, because clients find the
+    revision by comparing the text."""
     held: Object = json.loads(
         json.dumps({"spec": {"template": {"$patch": "replace", **(template or {})}}}, sort_keys=True)
     )
@@ -140,9 +133,7 @@ def ensure_latest_revision(
     if equal:
         same = equal[-1]
         if same is not revisions[-1]:
-            plan.writes.append(
-                Write("patch", CONTROLLER_REVISIONS, same.namespace, same.name, {"revision": number}, uid=same.uid)
-            )
+            plan.writes.append(patch_object(CONTROLLER_REVISIONS, same, {"revision": number}))
         return LatestRevision(same.name, same.hash(label), collisions, tuple(equal[:-1]))
     for digest in data_hashes(data, collisions):
         name = f"{found.name[:_PREFIX_MAX]}-{digest}"
@@ -172,8 +163,7 @@ def ensure_latest_revision(
 
 
 def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
-    """Deletes the oldest revisions beyond the set's history limit. past: those that count; used: the names of those
-    among them that must be kept."""
+    """Delete the oldest revisions in `past` beyond the history limit, except those named in `used`."""
     limit = (found.spec or {}).get("revisionHistoryLimit")
     if limit is None or not 0 <= limit < len(past):
         return []
@@ -182,4 +172,4 @@ def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[s
 
 
 def delete(row: Revision, group: int) -> Write:
-    return Write("delete", CONTROLLER_REVISIONS, row.namespace, row.name, uid=row.uid, group=group, missing_ok=True)
+    return delete_object(CONTROLLER_REVISIONS, row, group=group)

@@ -18,9 +18,10 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers._ownership import in_same_namespace
+from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself
 from knarr.controllers.workloads._cronjob.schedule import Clock, Schedule, latest_due_run
 from knarr.kits.text.timestamps import format_time, time_or_none
@@ -44,8 +45,6 @@ class CronJob(NamedTuple):
 
 
 class ChildJob(NamedTuple):
-    """A Job of a CronJob."""
-
     namespace: str
     name: str
     uid: str
@@ -74,8 +73,6 @@ class _LastSchedule(NamedTuple):
 
 @dataclass(slots=True)
 class _ReconcileState:
-    """The state of one reconcile."""
-
     views: Views
     plan: Plan
     cronjob: CronJob
@@ -90,8 +87,7 @@ class _ReconcileState:
         self.plan.events.append(self.event(reason, message, kind))
 
     def event(self, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
-        found = self.cronjob
-        return Event(reference(CRON_JOBS, found.namespace, found.name, found.uid), reason, message, kind)
+        return Event(reference_to(CRON_JOBS, self.cronjob), reason, message, kind)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -129,7 +125,7 @@ def _status_writes(work: _ReconcileState) -> list[Write]:
     if not changes:
         return []
     body = {"status": changes}
-    return [Write("patch", CRON_JOBS, cronjob.namespace, cronjob.name, body, "status", uid=cronjob.uid, group=_STATUS)]
+    return [patch_status(CRON_JOBS, cronjob, body, group=_STATUS)]
 
 
 def _prune_active_jobs(work: _ReconcileState) -> None:
@@ -151,7 +147,7 @@ def _prune_active_jobs(work: _ReconcileState) -> None:
 
 
 def _job_exists(work: _ReconcileState, name: str, uid: str) -> bool:
-    if not _JOB_NAME.fullmatch(name):  # a status may contain anything
+    if not _JOB_NAME.fullmatch(name):  # The name comes from the status, which is not validated.
         return False
     (found,) = work.views.ask(Question(JOBS.path(work.cronjob.namespace, name)))
     if isinstance(found, NotFound):
@@ -170,8 +166,8 @@ def _record_jobs(work: _ReconcileState) -> None:
             if scheduled is not None:
                 work.active.append(_job_reference(job))
             else:
-                words = f"Saw a job that the controller did not create or forgot: {job.name}"
-                work.add_event("UnexpectedJob", words, "Warning")
+                message = f"Saw a job that the controller did not create or forgot: {job.name}"
+                work.add_event("UnexpectedJob", message, "Warning")
         if scheduled is not None and scheduled.timestamp() <= work.now:
             _advance_time(work, "lastScheduleTime", scheduled)
         if job.outcome == "Complete" and (completed := time_or_none(job.completed)) is not None:
@@ -196,7 +192,7 @@ def _advance_time(work: _ReconcileState, name: str, time: datetime) -> None:
 
 
 def _job_reference(job: ChildJob) -> Object:
-    return reference(JOBS, job.namespace, job.name, job.uid) | {"resourceVersion": str(job.revision)}
+    return reference_to(JOBS, job) | {"resourceVersion": str(job.revision)}
 
 
 def _prune_finished_jobs(work: _ReconcileState) -> None:
@@ -274,8 +270,8 @@ def _start_due_job(work: _ReconcileState, schedule: Schedule, changed: int) -> N
         work.add_event("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
         return
     if found.many and (deadline is None or latest_due_run(schedule, max(begin, now - deadline), now).many):
-        words = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
-        work.add_event("TooManyMissedTimes", words, "Warning")
+        message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
+        work.add_event("TooManyMissedTimes", message, "Warning")
     _start_at(work, schedule, found.latest)
 
 
@@ -292,8 +288,8 @@ def _start_at(work: _ReconcileState, schedule: Schedule, time: int) -> None:
         return
     policy = spec.get("concurrencyPolicy")
     if policy == "Forbid" and work.active:
-        words = "Not starting job because prior execution is running and concurrency policy is Forbid"
-        work.add_event("JobAlreadyActive", words)
+        message = "Not starting job because prior execution is running and concurrency policy is Forbid"
+        work.add_event("JobAlreadyActive", message)
         return
     if policy == "Replace":
         for entry in work.active:

@@ -17,12 +17,13 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
-from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
-from knarr.controllers._pods import pods_per_plan_max
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
+from knarr.controllers._plans import patch_object, patch_status, reference_to, requeue
+from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
-from knarr.controllers.runtime.wakes import Every, ItsController, Itself, SelectedBy
+from knarr.controllers.runtime.plan import Event, Plan, Write
+from knarr.controllers.runtime.wakes import Every, ItsController, Itself
 from knarr.controllers.workloads import _revisions
 from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
 from knarr.controllers.workloads._daemonset.rollout import Step, allows_surge, is_new, replace
@@ -30,13 +31,11 @@ from knarr.controllers.workloads._revisions import LatestRevision, Revision
 
 _BURST: Final = 250  # pods created, and pods deleted, per reconcile
 _BACKOFF_MIN, _BACKOFF_MAX = 1.0, 900.0  # seconds between deletions of failed pods on one node
-_STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the status, pods after it
+_STATUS_GROUP, _PODS_GROUP = 1, 2  # Revisions and owner references are written first, in group 0.
 
 
 @dataclass(slots=True)
 class _ReconcileState:
-    """The state of one reconcile."""
-
     views: Views
     plan: Plan
     found: DaemonSet
@@ -48,13 +47,8 @@ class _ReconcileState:
     staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
 
     def add_event(self, reason: str, message: str, *, warning: bool) -> None:
-        found = self.found
-        regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
+        regarding = reference_to(DAEMON_SETS, self.found)
         self.plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
-
-    def requeue(self, seconds: float) -> None:
-        earlier = self.plan.requeue_after
-        self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -62,16 +56,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     found = views[DaemonSet].get(*split(key))
     if found is None or found.deleted is not None:
-        # While it is being deleted, its revisions are deleted too, in any order, so no decisions are possible.
+        # Leave a terminating DaemonSet alone: its revisions are being deleted, in any order.
         views.memory.pop(key, None)
         return plan
     revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
     newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
     work = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
-    choice = NodeFilter(found)
+    node_filter = NodeFilter(found)
     for node in work.nodes:
-        wanted, stays = choice.wants(node)
+        wanted, stays = node_filter.should_run(node)
         if wanted:
             work.wanted.add(node.name)
         if stays:
@@ -107,13 +101,13 @@ def _count_refusals(work: _ReconcileState, key: str, step: Step, refusals: Count
 def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> list[Pod]:
     """Relabel the pods of duplicate revisions with the newest hash, then delete the duplicates. Returns all pods."""
     hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
-    plan.writes += (_revisions.delete(row, _FIRST) for row in newest.duplicates)
+    plan.writes += (_revisions.delete(row, _PODS_GROUP) for row in newest.duplicates)
     labels = {REVISION: newest.hash}
     merged = []
     for pod in pods:
         if pod.labels and pod.labels.get(REVISION) in hashes:
             body = {"metadata": {"labels": labels}}
-            plan.writes.append(Write("patch", PODS, pod.namespace, pod.name, body, uid=pod.uid, missing_ok=True))
+            plan.writes.append(patch_object(PODS, pod, body, missing_ok=True))
             merged.append(pod._replace(labels=pod.labels | labels))
         else:
             merged.append(pod)
@@ -121,12 +115,12 @@ def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> li
 
 
 def _prune_history(work: _ReconcileState, revisions: list[Revision], pods: list[Pod]) -> None:
-    """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
+    """Delete the oldest unused revisions. Unlike in a StatefulSet, revisions in use count towards the limit."""
     current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
     past = [row for row in revisions if row.name not in current]
     hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
     used = {row.name for row in past if row.hash(REVISION) in hashes}
-    work.plan.writes += _revisions.prune_history(work.found, past, used, _FIRST)
+    work.plan.writes += _revisions.prune_history(work.found, past, used, _PODS_GROUP)
 
 
 def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
@@ -169,9 +163,9 @@ def _sync_nodes(work: _ReconcileState) -> Step:
             _delete_surplus(work, node.name, pods, step)
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
-    there = {node.name for node in work.nodes}
+    existing = {node.name for node in work.nodes}
     # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
-    lost = (pod for node, pods in work.pods.items() if node not in there for pod in pods)
+    lost = (pod for node, pods in work.pods.items() if node not in existing for pod in pods)
     step.delete += [pod for pod in lost if not pod.node and pod.deleted is None]
     return step
 
@@ -185,7 +179,7 @@ def _delete_surplus(work: _ReconcileState, node: str, pods: list[Pod], step: Ste
             continue
         name = f"daemon pod {pod.namespace}/{pod.name} on node {node}"
         if pod.phase == "Failed":
-            if _may_delete(work, node):
+            if _try_start_backoff(work, node):
                 work.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
                 step.delete.append(pod)
         elif pod.phase == "Succeeded":
@@ -201,86 +195,59 @@ def _delete_surplus(work: _ReconcileState, node: str, pods: list[Pod], step: Ste
     new = [pod for pod in running if is_new(found, pod, work.newest.hash)]
     old = [pod for pod in running if not is_new(found, pod, work.newest.hash)]
     step.delete += new[1:] + old[1:]
-    if new and old and (old[0].ready != "True" or new[0].wait(found, work.now) == 0.0):
+    if new and old and (old[0].ready != "True" or new[0].seconds_until_available(found, work.now) == 0.0):
         step.delete.append(old[0])
 
 
 def _backoffs(work: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
     """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
-    pauses: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
-    return pauses
+    backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
+    return backoffs
 
 
 def _expire_backoffs(work: _ReconcileState) -> None:
-    pauses = _backoffs(work)
-    for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
-        del pauses[old]
+    backoffs = _backoffs(work)
+    for old in [old for old, (at, _) in backoffs.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
+        del backoffs[old]
 
 
-def _may_delete(work: _ReconcileState, node: str) -> bool:
-    """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
-    pauses = _backoffs(work)
+def _try_start_backoff(work: _ReconcileState, node: str) -> bool:
+    """Return whether a failed pod on this node may be deleted now. If so, double the delay before the next one."""
+    backoffs = _backoffs(work)
     key = (work.found.uid, node, work.found.generation or 0)
-    since, pause = pauses.get(key, (work.now, 0.0))
+    since, pause = backoffs.get(key, (work.now, 0.0))
     left = pause - (work.now - since).total_seconds()
     if left > 0:
-        work.requeue(left)
+        requeue(work.plan, left)
         return False
-    pauses[key] = work.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
+    backoffs[key] = work.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
     return True
 
 
 def _plan_pod_writes(work: _ReconcileState, step: Step) -> None:
     found = work.found
-    regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
-    made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
-    not_made = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
+    regarding = reference_to(DAEMON_SETS, found)
     nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
-    for node, batch in zip(nodes, slow_start(len(nodes)), strict=True):
-        body = new_pod(found, work.newest.hash, node)
-        work.plan.writes.append(
-            Write(
-                "create",
-                PODS,
-                found.namespace,
-                body=body,
-                group=_FIRST + batch,
-                on_success=made,
-                on_failure=not_made,
-            )
-        )
-    for pod in step.delete[:_BURST]:
-        work.plan.writes.append(
-            Write(
-                "delete",
-                PODS,
-                pod.namespace,
-                pod.name,
-                uid=pod.uid,
-                group=_FIRST,
-                missing_ok=True,
-                on_success=Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}"),
-                on_failure=Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning"),
-            )
-        )
+    work.plan.writes += create_pods(regarding, [new_pod(found, work.newest.hash, node) for node in nodes], _PODS_GROUP)
+    work.plan.writes += (delete_pod(regarding, pod, _PODS_GROUP) for pod in step.delete[:_BURST])
     if step.create or step.delete:
         work.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
 
 
 def _write_status(work: _ReconcileState) -> None:
     found, before = work.found, work.found.status or {}
-    there = {node.name for node in work.nodes} & work.pods.keys()
-    first = [work.pods[node][0] for node in there & work.wanted]
+    existing = {node.name for node in work.nodes} & work.pods.keys()
+    first = [work.pods[node][0] for node in existing & work.wanted]
     # Check all pods, because a surge update waits for the second pod of a node.
-    waits = {pod.uid: pod.wait(found, work.now) for pods in work.pods.values() for pod in pods}
-    if later := [wait for wait in waits.values() if wait]:
-        work.requeue(min(later) + 0.01)
+    waits = {pod.uid: pod.seconds_until_available(found, work.now) for pods in work.pods.values() for pod in pods}
+    if later := [seconds_until_available for seconds_until_available in waits.values() if seconds_until_available]:
+        requeue(work.plan, min(later) + 0.01)
     available = sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,
         "desiredNumberScheduled": len(work.wanted),
         "currentNumberScheduled": len(first),
-        "numberMisscheduled": len(there - work.wanted),
+        "numberMisscheduled": len(existing - work.wanted),
         "numberReady": sum(pod.ready == "True" for pod in first),
         "updatedNumberScheduled": sum(is_new(found, pod, work.newest.hash) for pod in first),
         "numberAvailable": available,
@@ -291,17 +258,7 @@ def _write_status(work: _ReconcileState) -> None:
         if not status["collisionCount"]:
             del status["collisionCount"]  # omitted while zero, as in Kubernetes
         work.plan.writes.append(
-            Write(
-                "patch",
-                DAEMON_SETS,
-                found.namespace,
-                found.name,
-                {"status": status},
-                "status",
-                uid=found.uid,
-                group=_STATUS,
-                missing_ok=True,
-            )
+            patch_status(DAEMON_SETS, found, {"status": status}, group=_STATUS_GROUP, missing_ok=True)
         )
 
 
@@ -326,15 +283,7 @@ CONTROLLER = Controller(
         Watch(
             PODS,
             Pod,
-            (
-                ItsController(DAEMON_SETS.kind, fields=_OWNED_FIELDS),
-                SelectedBy(
-                    DaemonSet,
-                    "spec.selector",
-                    orphans=True,
-                    fields=("metadata.labels", "metadata.ownerReferences"),
-                ),
-            ),
+            (ItsController(DAEMON_SETS.kind, fields=_OWNED_FIELDS), possible_adopters(DaemonSet)),
             labels=True,
         ),
     ),

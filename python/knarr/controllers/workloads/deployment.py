@@ -18,7 +18,8 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace
+from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace, possible_adopters
+from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     adopt,
@@ -29,8 +30,8 @@ from knarr.controllers.runtime.objects import (
     stable_hash,
     with_condition,
 )
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.controllers.runtime.plan import Event, Plan, Write
+from knarr.controllers.runtime.wakes import ItsController, Itself
 from knarr.controllers.workloads._annotations import NUMBER_MAX, parse_number
 from knarr.controllers.workloads._deployment import rollout, status
 from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
@@ -43,8 +44,6 @@ _CREATE_ERROR: Final = "ReplicaSetCreateError"
 
 @dataclass(slots=True)
 class _ReconcileState:
-    """The state of one reconcile."""
-
     views: Views
     plan: Plan
     deployment: Deployment
@@ -54,14 +53,13 @@ class _ReconcileState:
     conditions: list[Object]  # the conditions of the new status
     collisions: int  # status.collisionCount
     now: datetime
-    waiting: bool = False
+    awaits_old_pods: bool = False
     revision: str = ""  # the new set's, for the Deployment's annotation
     created: str = ""  # the name of the set that the plan creates
-    amended: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
+    patches: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
 
     def event(self, reason: str, message: str, kind: Any = "Normal") -> Event:
-        owner = self.deployment
-        return Event(reference(DEPLOYMENTS, owner.namespace, owner.name, owner.uid), reason, message, kind)
+        return Event(reference_to(DEPLOYMENTS, self.deployment), reason, message, kind)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -74,7 +72,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     selector = spec.get("selector") or {}
     if not selector.get("matchLabels") and not selector.get("matchExpressions"):
         message = "This deployment is selecting all pods. A non-empty selector is required."
-        regarding = reference(DEPLOYMENTS, deployment.namespace, deployment.name, deployment.uid)
+        regarding = reference_to(DEPLOYMENTS, deployment)
         if (before.get("observedGeneration") or 0) < (deployment.generation or 0):
             plan.events.append(Event(regarding, "SelectingAll", message, "Warning"))
             seen = {"status": {"observedGeneration": deployment.generation}}
@@ -86,17 +84,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     new = rollout.find_new_replica_set(deployment, sets)
     old = [row for row in sets if new is None or row.uid != new.uid]
-    work = _ReconcileState(
-        views,
-        plan,
-        deployment,
-        sets,
-        new,
-        old,
-        list(before.get("conditions") or []),
-        int(before.get("collisionCount") or 0),
-        now,
-    )
+    conditions = list(before.get("conditions") or [])
+    collisions = int(before.get("collisionCount") or 0)
+    work = _ReconcileState(views, plan, deployment, sets, new, old, conditions, collisions, now)
     if deployment.deleted is not None:
         _write_status(work, rolling=False)
         return plan
@@ -241,8 +231,8 @@ def _create_replica_set(work: _ReconcileState, revision: int) -> None:
         },
     }
     scaled = work.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
-    words = f'Failed to create new replica set "{name}": '
-    refused = work.event(_CREATE_ERROR, words + "{error}", "Warning")
+    prefix = f'Failed to create new replica set "{name}": '
+    refused = work.event(_CREATE_ERROR, prefix + "{error}", "Warning")
     work.plan.writes.append(
         Write("create", REPLICA_SETS, deployment.namespace, body=body, on_success=scaled, on_failure=refused)
     )
@@ -251,7 +241,7 @@ def _create_replica_set(work: _ReconcileState, revision: int) -> None:
     _record_creation(work, name)
 
     def failed(error: str) -> list[Write]:
-        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, words + error, work.now)
+        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, prefix + error, work.now)
         conditions = with_condition(kept, progress)
         return [] if conditions == kept else [_status_patch(deployment, {"status": {"conditions": conditions}})]
 
@@ -281,7 +271,7 @@ def _rolling_update(work: _ReconcileState) -> bool:
 
 
 def _recreate(work: _ReconcileState) -> bool:
-    """One step: no new pod is created before the last old one is gone."""
+    """One step of the Recreate strategy. Returns whether nothing is left to do."""
     gone = _old_pods_gone(work)
     steady = _ensure_new_replica_set(work, create=gone)
     for row in work.old:
@@ -307,7 +297,7 @@ def _old_pods_gone(work: _ReconcileState) -> bool:
     )
     if running:
         work.plan.report.append(f"waiting for {running} old pods to end")
-        work.waiting = True
+        work.awaits_old_pods = True
     return not running
 
 
@@ -330,50 +320,31 @@ def _scale(work: _ReconcileState, row: ReplicaSet, size: int) -> None:
 
 def _add_patch(work: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
     """Add to the single patch that a set gets in this plan."""
-    _, before, earlier = work.amended.get(row.uid, (row, {}, None))
+    _, before, earlier = work.patches.get(row.uid, (row, {}, None))
     merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
     notes: dict[str, Any] = {}
     for part in (before, body):
         notes |= (part.get("metadata") or {}).get("annotations") or {}
     if notes:
         merged["metadata"] = {"annotations": notes}
-    work.amended[row.uid] = (row, merged, event or earlier)
+    work.patches[row.uid] = (row, merged, event or earlier)
 
 
 def _patch_writes(work: _ReconcileState) -> list[Write]:
     """The ReplicaSet patches. Scale-downs go first, so the total stays within the surge whichever write fails."""
-    return [
-        Write(
-            "patch",
-            REPLICA_SETS,
-            row.namespace,
-            row.name,
-            body,
-            uid=row.uid,
-            revision=row.revision,
-            group=1 if body.get("spec", {}).get("replicas", 0) > row.replicas else 0,
-            on_success=event,
-        )
-        for row, body, event in work.amended.values()
-    ]
+    writes = []
+    for row, body, event in work.patches.values():
+        group = 1 if body.get("spec", {}).get("replicas", 0) > row.replicas else 0
+        writes.append(patch_object(REPLICA_SETS, row, body, revision=row.revision, group=group, on_success=event))
+    return writes
 
 
 def _prune_old_sets(work: _ReconcileState) -> None:
     for row in rollout.sets_to_prune(work.deployment, work.old):
-        if row.uid in work.amended:  # a paused Deployment is scaling it up
+        if row.uid in work.patches:  # a paused Deployment is scaling it up
             continue
         work.plan.writes.append(
-            Write(
-                "delete",
-                REPLICA_SETS,
-                row.namespace,
-                row.name,
-                uid=row.uid,
-                revision=row.revision,
-                propagation="Background",
-                missing_ok=True,
-                group=1,
-            )
+            delete_object(REPLICA_SETS, row, revision=row.revision, propagation="Background", group=1)
         )
 
 
@@ -387,7 +358,7 @@ def _write_status(work: _ReconcileState, *, rolling: bool) -> None:
     if rolling:
         new = work.new.name if work.new else work.created
         work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)
-    if work.waiting:  # poll, because no ReplicaSet changes when the last old pod is gone
+    if work.awaits_old_pods:  # poll, because no ReplicaSet changes when the last old pod is gone
         work.plan.requeue_after = _OLD_PODS_PERIOD
     before = deployment.status or {}
     same = (
@@ -408,17 +379,7 @@ def _write_status(work: _ReconcileState, *, rolling: bool) -> None:
 
 def _status_patch(deployment: Deployment, body: Object) -> Write:
     # Check only the uid. The status names its generation, so it stays correct if the spec changes.
-    return Write(
-        "patch",
-        DEPLOYMENTS,
-        deployment.namespace,
-        deployment.name,
-        body,
-        "status",
-        uid=deployment.uid,
-        group=2,
-        missing_ok=True,
-    )
+    return patch_status(DEPLOYMENTS, deployment, body, group=2, missing_ok=True)
 
 
 CONTROLLER = Controller(
@@ -429,12 +390,7 @@ CONTROLLER = Controller(
         Watch(
             REPLICA_SETS,
             ReplicaSet,
-            (
-                ItsController("Deployment"),
-                SelectedBy(
-                    Deployment, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences")
-                ),
-            ),
+            (ItsController("Deployment"), possible_adopters(Deployment)),
             labels=True,
         ),
         Watch(REPLICA_SETS, Identity),

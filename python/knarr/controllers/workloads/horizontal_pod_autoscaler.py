@@ -27,9 +27,10 @@ from knarr.client.resources import (
 )
 from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
+from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.objects import condition, set_condition, split
+from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.workloads._autoscaler.custom import Workload, measure
 from knarr.controllers.workloads._autoscaler.pace import History, Recommendation, ScaleEvent, limit_recommendation
@@ -65,14 +66,13 @@ class Autoscaler(NamedTuple):
 
 
 class ScalingError(Exception):
-    """An error that the autoscaler cannot continue with. reason and message: for the event and the condition. summary:
-    for the event about all metrics."""
+    """The target's scale or one of its metrics cannot be read."""
 
     def __init__(self, reason: str, message: str, summary: str = "") -> None:
         super().__init__(message)
         self.reason = reason
         self.message = message
-        self.summary = summary
+        self.summary = summary  # The text for the Event that covers all metrics.
 
 
 @dataclass(slots=True)
@@ -84,18 +84,18 @@ class Evaluation:
     conditions: list[Object]
     events: list[Event] = field(default_factory=list)
 
-    def set(self, kind: str, status: str, reason: str, message: str) -> None:
+    def set_condition(self, kind: str, status: str, reason: str, message: str) -> None:
         """Sets a condition. Its time is that of the last change of its status."""
         old = condition(self.conditions, kind)
         since = old["lastTransitionTime"] if old and old["status"] == status else format_time(self.now)
         new = {"type": kind, "status": status, "lastTransitionTime": since, "reason": reason, "message": message}
-        self.conditions = [new if one is old else one for one in self.conditions] if old else [*self.conditions, new]
+        self.conditions = set_condition(self.conditions, new)
 
     def warn(self, reason: str, message: str) -> None:
         self.events.append(Event(self.regarding(), reason, message, "Warning"))
 
     def regarding(self) -> Object:
-        return reference(HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, self.hpa.uid)
+        return reference_to(HORIZONTAL_POD_AUTOSCALERS, self.hpa)
 
     def plan(self, current: int | None, desired: int | None, metrics: list[Object] | None, *, scaled: bool) -> Plan:
         """A plan that writes the status if it has changed."""
@@ -111,8 +111,8 @@ class Evaluation:
         after["conditions"] = self.conditions
         plan = Plan(events=self.events)
         if _without_empty_fields(after) != _without_empty_fields(before):
-            where = (HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, {"status": after})
-            plan.writes.append(Write("patch", *where, "status", "merge", uid=self.hpa.uid, group=1, missing_ok=True))
+            body = {"status": after}
+            plan.writes.append(patch_status(HORIZONTAL_POD_AUTOSCALERS, self.hpa, body, group=1, missing_ok=True))
         return plan
 
 
@@ -138,19 +138,15 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
         target, scale = _read_scale(views, hpa)
     except ScalingError as error:
         check.warn(error.reason, error.message)
-        check.set("AbleToScale", "False", error.reason, _FAILURE_MESSAGE + error.message)
+        check.set_condition("AbleToScale", "False", error.reason, _FAILURE_MESSAGE + error.message)
         return check.plan(None, None, None, scaled=False)
-    check.set(
-        "AbleToScale",
-        "True",
-        "SucceededGetScale",
-        "the HPA controller was able to get the target's current scale",
-    )
+    message = "the HPA controller was able to get the target's current scale"
+    check.set_condition("AbleToScale", "True", "SucceededGetScale", message)
     current, low, high = scale["spec"].get("replicas", 0), spec.get("minReplicas", 1), spec["maxReplicas"]
     metrics: list[Object] = []
     if not current and low:
         message = "scaling is disabled since the replica count of the target is zero"
-        check.set("ScalingActive", "False", "ScalingDisabled", message)
+        check.set_condition("ScalingActive", "False", "ScalingDisabled", message)
         return check.plan(current, 0, None, scaled=False)
     if current > high:
         desired, why = high, "Current number of replicas above Spec.MaxReplicas"
@@ -164,10 +160,10 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
             check.warn("FailedComputeMetricsReplicas", found.error)
             return check.plan(current, None, metrics, scaled=False)
         why = f"{found.name} above target" if found.replicas > current else "All metrics below target"
-        paced = limit_recommendation(past, spec, current, found.replicas, now)
-        check.set("AbleToScale", "True", *paced.able)
-        check.set("ScalingLimited", str(paced.limited), *paced.limit)
-        desired = paced.replicas
+        limited = limit_recommendation(past, spec, current, found.replicas, now)
+        check.set_condition("AbleToScale", "True", *limited.able)
+        check.set_condition("ScalingLimited", str(limited.limited), *limited.limit)
+        desired = limited.replicas
     if desired == current:
         return check.plan(current, current, metrics, scaled=False)
     return _rescale(views, key, check, target, (current, desired), metrics, why)
@@ -186,7 +182,7 @@ def _rescale(
     current, desired = change
     hpa, before = check.hpa, list(check.conditions)
     message = f"the HPA controller was able to update the target scale to {desired}"
-    check.set("AbleToScale", "True", "SucceededRescale", message)
+    check.set_condition("AbleToScale", "True", "SucceededRescale", message)
     plan = check.plan(current, desired, metrics, scaled=True)
     size = f"New size: {desired}; reason: {why}"
     write = Write(
@@ -206,7 +202,7 @@ def _rescale(
     def failed(error: str) -> list[Write]:
         check.conditions = before
         reason = f"the HPA controller was unable to update the target scale: {error}"
-        check.set("AbleToScale", "False", "FailedUpdateScale", reason)
+        check.set_condition("AbleToScale", "False", "FailedUpdateScale", reason)
         return check.plan(current, None, metrics, scaled=False).writes
 
     plan.failed = failed
@@ -230,9 +226,7 @@ def _read_scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
     """The target's resource and its scale. Raises ScalingError."""
     wanted = hpa.spec["scaleTargetRef"]
     group = wanted.get("apiVersion", "v1").rpartition("/")[0]
-    target = _BUILT_IN_TARGETS.get((group, wanted["kind"]))
-    if target is None:
-        target = find_resource(views, wanted)
+    target = _BUILT_IN_TARGETS.get((group, wanted["kind"])) or find_resource(views, wanted)
     if target is None:
         raise ScalingError("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')
     (scale,) = views.ask(Question(target.path(hpa.namespace, wanted["name"], "scale")))
@@ -255,11 +249,11 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
     if not selector:
         check.warn("SelectorRequired", "selector is required")
         message = "the HPA target's scale is missing a selector"
-        check.set("ScalingActive", "False", "InvalidSelector", message)
+        check.set_condition("ScalingActive", "False", "InvalidSelector", message)
         return Proposal(None, "", [], "selector is required")
     if len(hpa.spec["metrics"]) > METRICS_MAX:
         message = f"an autoscaler may have at most {METRICS_MAX} metrics"
-        check.set("ScalingActive", "False", "TooManyMetrics", message)
+        check.set_condition("ScalingActive", "False", "TooManyMetrics", message)
         return Proposal(None, "", [], message)
     chosen = f"?labelSelector={quote(selector, safe='')}"
     needed = (PODS, POD_METRICS) if any(each["type"] in _RESOURCE_METRICS for each in hpa.spec["metrics"]) else (PODS,)
@@ -270,7 +264,7 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
     if others := _overlapping_autoscalers(views, key, hpa):
         message = f"pods by selector {selector} are controlled by multiple HPAs: [{' '.join(others)}]"
         check.warn("AmbiguousSelector", message)
-        check.set("ScalingActive", "False", "AmbiguousSelector", message)
+        check.set_condition("ScalingActive", "False", "AmbiguousSelector", message)
         return Proposal(None, "", [], message)
     best: tuple[int, str] | None = None
     statuses: list[Object] = []
@@ -296,10 +290,10 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
         problem = f"invalid metrics ({count}), first error is: {failures[0].summary}"
     if best is None or (failures and best[0] < current):
         message = f"the HPA was unable to compute the replica count: {failures[0].message}"
-        check.set("ScalingActive", "False", failures[0].reason, message)
+        check.set_condition("ScalingActive", "False", failures[0].reason, message)
         return Proposal(None, "", statuses, problem)
     message = f"the HPA was able to successfully calculate a replica count from {best[1]}"
-    check.set("ScalingActive", "True", "ValidMetricFound", message)
+    check.set_condition("ScalingActive", "True", "ValidMetricFound", message)
     return Proposal(*best, statuses, problem)
 
 

@@ -14,12 +14,13 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
-from knarr.controllers._pods import pods_per_plan_max
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
+from knarr.controllers._plans import patch_object, reference_to, requeue
+from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
-from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.controllers.runtime.plan import Event, Plan, Write
+from knarr.controllers.runtime.wakes import ItsController, Itself
 from knarr.controllers.workloads._job import backoff, indexes, policy
 from knarr.controllers.workloads._job.count import (
     Change,
@@ -48,7 +49,7 @@ class _JobMemory:
     """What is known about one Job beyond the views."""
 
     uid: str
-    rests_until: datetime | None = None  # the earliest next reconcile of a large Job
+    throttled_until: datetime | None = None  # the earliest next reconcile of a large Job
     streak: backoff.FailureStreak = field(default_factory=backoff.FailureStreak)
     restarts: Restarts = field(default_factory=Restarts)
 
@@ -60,44 +61,43 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if job is None or job.finished or not job.is_managed:
         known = views.memory.pop(key, None)
         if job is not None and known is not None and known.uid == job.uid and _too_many_succeeded(job):
-            words = "Too many succeeded pods running after completion count reached"
-            plan.events.append(_warning(job, "TooManySucceededPods", words))
+            message = "Too many succeeded pods running after completion count reached"
+            plan.events.append(_warning(job, "TooManySucceededPods", message))
         return plan
     if (job.spec or {}).get("completionMode") not in (None, "NonIndexed", "Indexed"):
-        words = "Skipped Job sync because completion mode is unknown"
-        return Plan(events=[_warning(job, "UnknownCompletionMode", words)])
+        message = "Skipped Job sync because completion mode is unknown"
+        return Plan(events=[_warning(job, "UnknownCompletionMode", message)])
     memory: _JobMemory | None = views.memory.get(key)
     if memory is None or memory.uid != job.uid:
         memory = views.memory[key] = _JobMemory(job.uid)
-    plan.requeue_after = _throttle_delay(memory.rests_until, now)
-    if plan.requeue_after is not None:
-        return plan
+    if memory.throttled_until is not None and memory.throttled_until > now:
+        return Plan(requeue_after=(memory.throttled_until - now).total_seconds())
     pods = _claim_pods(views, plan, job)
     if plan.writes:
         return plan
-    count = JobState(job, pods, views[PodDetail], views[Outcome], now)
-    numbers = count.seen()
-    ending = _finish_condition(count, plan, _exceeds_restart_limit(views, count, plan, memory.restarts))
-    if count.index_limit is None:
-        memory.streak.update(pods, count.has_outcome, count.ended_at)
+    state = JobState(job, pods, views[PodDetail], views[Outcome], now)
+    counts = state.pod_counts()
+    ending = _finish_condition(state, plan, _exceeds_restart_limit(views, state, plan, memory.restarts))
+    if state.index_limit is None:
+        memory.streak.update(pods, state.has_outcome, state.ended_at)
     change: Change = ""
     if ending is not None:
-        _delete_pods(count, plan, count.active, tracked=True)
-        numbers = _subtract_pods(numbers, count.active)
+        _delete_pods(state, plan, state.active, tracked=True)
+        counts = _subtract_pods(counts, state.active)
     else:
         if job.deleted is None:
-            numbers = _scale_pods(count, plan, numbers, memory.streak.wait(now))
-        if _is_complete(count, numbers):
+            counts = _scale_pods(state, plan, counts, memory.streak.wait(now))
+        if _is_complete(state, counts):
             ending = FinishCondition(True, "CompletionsReached", "Reached expected number of succeeded pods")
         elif job.deleted is None:
-            change = _suspension_change(count)
+            change = _suspension_change(state)
     if plan.writes:
         # Even if a creation or deletion fails, ended pods are counted and a resumed Job starts its deadline.
-        plan.failed = lambda error: accounting_writes(count, count.seen(), None, change, 0)
+        plan.failed = lambda error: accounting_writes(state, state.pod_counts(), None, change, 0)
     group = max((write.group for write in plan.writes), default=-1) + 1
-    plan.writes += accounting_writes(count, numbers, ending, change, group)
+    plan.writes += accounting_writes(state, counts, ending, change, group)
     if len(pods) > _SMALL_JOB_PODS and len(plan.writes) < _BURST:
-        memory.rests_until = now + timedelta(seconds=len(pods) / _PODS_PER_SECOND)
+        memory.throttled_until = now + timedelta(seconds=len(pods) / _PODS_PER_SECOND)
     return plan
 
 
@@ -107,13 +107,7 @@ def _too_many_succeeded(job: Job) -> bool:
 
 
 def _warning(job: Job, reason: str, message: str) -> Event:
-    return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, "Warning")
-
-
-def _throttle_delay(until: datetime | None, now: datetime) -> float | None:
-    """Seconds until the next reconcile of a large Job; None: now."""
-    left = (until - now).total_seconds() if until is not None else 0.0
-    return left if left > 0 else None
+    return Event(reference_to(JOBS, job), reason, message, "Warning")
 
 
 def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
@@ -137,190 +131,168 @@ def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
 
 
 def _patch_pod(pod: Pod, body: Object) -> Write:
-    return Write("patch", PODS, pod.namespace, pod.name, body, patch_type="strategic", uid=pod.uid, missing_ok=True)
+    return patch_object(PODS, pod, body, patch_type="strategic", missing_ok=True)
 
 
-def _finish_condition(count: JobState, plan: Plan, restarted: bool) -> FinishCondition | None:
+def _finish_condition(state: JobState, plan: Plan, restarted: bool) -> FinishCondition | None:
     """Why the Job ends early. An earlier decision stays. restarted: its containers have restarted too often."""
-    spec = count.spec
-    for each in count.status.get("conditions") or ():
+    spec = state.spec
+    for each in state.status.get("conditions") or ():
         if each["type"] in ("SuccessCriteriaMet", "FailureTarget") and each["status"] == "True":
             return FinishCondition(
                 each["type"] == "SuccessCriteriaMet", each.get("reason", ""), each.get("message", "")
             )
     if spec.get("podFailurePolicy"):
-        for pod in count.pods:
-            message = count.verdict(pod).message if count.failed(pod) else ""
+        for pod in state.pods:
+            message = state.verdict(pod).message if state.failed(pod) else ""
             if message:
                 return FinishCondition(False, "PodFailurePolicy", message)
-    if count.failures > spec.get("backoffLimit", 6) or restarted:
+    if state.failures > spec.get("backoffLimit", 6) or restarted:
         return FinishCondition(False, "BackoffLimitExceeded", "Job has reached the specified backoff limit")
     deadline = spec.get("activeDeadlineSeconds")
     if deadline is not None and not spec.get("suspend"):
         # A resumed Job starts its deadline again.
-        started = None if count.job.is_true("Suspended") else time_or_none(count.status.get("startTime"))
-        left = deadline - (count.now - (started or count.now)).total_seconds()
+        started = None if state.job.is_true("Suspended") else time_or_none(state.status.get("startTime"))
+        left = deadline - (state.now - (started or state.now)).total_seconds()
         if left <= 0:
             return FinishCondition(False, "DeadlineExceeded", "Job was active longer than specified deadline")
-        _requeue(plan, left)
-    if not count.indexed:
+        requeue(plan, left)
+    if not state.indexed:
         return None
-    failed, completions = indexes.total(count.failed_indexes or []), count.completions or 0
+    failed, completions = indexes.total(state.failed_indexes or []), state.completions or 0
     if failed > spec.get("maxFailedIndexes", completions):
-        words = "Job has exceeded the specified maximal number of failed indexes"
-        return FinishCondition(False, "MaxFailedIndexesExceeded", words)
-    if failed and failed + count.successes >= completions:
+        message = "Job has exceeded the specified maximal number of failed indexes"
+        return FinishCondition(False, "MaxFailedIndexesExceeded", message)
+    if failed and failed + state.successes >= completions:
         return FinishCondition(False, "FailedIndexes", "Job has failed indexes")
-    met = policy.match_success_policy(spec.get("successPolicy"), completions, count.succeeded_indexes)
+    met = policy.match_success_policy(spec.get("successPolicy"), completions, state.succeeded_indexes)
     return FinishCondition(True, "SuccessPolicy", met) if met else None
 
 
-def _exceeds_restart_limit(views: Views, count: JobState, plan: Plan, restarts: Restarts) -> bool:
+def _exceeds_restart_limit(views: Views, state: JobState, plan: Plan, restarts: Restarts) -> bool:
     """Whether containers that are restarted in place have failed too often."""
-    if ((count.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
+    if ((state.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
-    if restarts.reach_limit(max(count.spec.get("backoffLimit", 6), 1), count.pods, views):
+    if restarts.reach_limit(max(state.spec.get("backoffLimit", 6), 1), state.pods, views):
         return True
     if not restarts.complete:
-        _requeue(plan, _REREAD_SECONDS)
+        requeue(plan, _REREAD_SECONDS)
     return False
 
 
-def _is_complete(count: JobState, numbers: PodCounts) -> bool:
+def _is_complete(state: JobState, counts: PodCounts) -> bool:
     """Whether enough pods have succeeded and none is active. Without `completions`, one success is enough."""
-    return numbers.active == 0 and count.successes >= (1 if count.completions is None else count.completions)
+    return counts.active == 0 and state.successes >= (1 if state.completions is None else state.completions)
 
 
-def _suspension_change(count: JobState) -> Change:
-    if count.spec.get("suspend"):
-        return "" if count.job.is_true("Suspended") else "Suspended"
-    return "Resumed" if count.job.is_true("Suspended") else ""
+def _suspension_change(state: JobState) -> Change:
+    if state.spec.get("suspend"):
+        return "" if state.job.is_true("Suspended") else "Suspended"
+    return "Resumed" if state.job.is_true("Suspended") else ""
 
 
-def _scale_pods(count: JobState, plan: Plan, numbers: PodCounts, pause: float) -> PodCounts:
+def _scale_pods(state: JobState, plan: Plan, counts: PodCounts, pause: float) -> PodCounts:
     """Create or delete pods as needed; returns the numbers after the plan. pause: the rest of the Job's back-off."""
-    spec, active = count.spec, count.active
+    spec, active = state.spec, state.active
     parallelism = spec.get("parallelism", 1)
     if spec.get("suspend"):
         wanted = 0
-    elif count.completions is None:
+    elif state.completions is None:
         # After one success the running pods may finish, but no new ones are created.
-        wanted = len(active) if count.successes else parallelism
+        wanted = len(active) if state.successes else parallelism
     else:
-        wanted = max(0, min(count.completions - count.successes, parallelism))
-    surplus = _surplus_pods(count, len(active) - wanted)
+        wanted = max(0, min(state.completions - state.successes, parallelism))
+    surplus = _surplus_pods(state, len(active) - wanted)
     if surplus:
         if not spec.get("suspend"):
-            surplus = surplus[: _burst_limit(count)]
-        _delete_pods(count, plan, surplus, tracked=False)
-        return _subtract_pods(numbers, surplus)
-    missing = wanted - len(active) - (numbers.terminating if count.waits_for_termination else 0)
+            surplus = surplus[: _burst_limit(state)]
+        _delete_pods(state, plan, surplus, tracked=False)
+        return _subtract_pods(counts, surplus)
+    missing = wanted - len(active) - (counts.terminating if state.waits_for_termination else 0)
     if missing <= 0 or spec.get("suspend"):
-        return numbers
+        return counts
     if pause:
-        _requeue(plan, pause)
-        return numbers
-    made = _create_pods(count, plan, min(missing, _burst_limit(count), pods_per_plan_max(spec.get("template"))))
-    return PodCounts(numbers.active + made, numbers.ready, numbers.terminating)
+        requeue(plan, pause)
+        return counts
+    made = _create_pods(state, plan, min(missing, _burst_limit(state), pods_per_plan_max(spec.get("template"))))
+    return PodCounts(counts.active + made, counts.ready, counts.terminating)
 
 
-def _burst_limit(count: JobState) -> int:
-    return max(_BURST, len(count.active), len(count.pods) // _PODS_PER_CREATION)
+def _burst_limit(state: JobState) -> int:
+    return max(_BURST, len(state.active), len(state.pods) // _PODS_PER_CREATION)
 
 
-def _surplus_pods(count: JobState, too_many: int) -> list[Pod]:
+def _surplus_pods(state: JobState, too_many: int) -> list[Pod]:
     """The active pods to delete: those whose index is invalid or has another pod, and the surplus."""
-    own = {pod.number for pod in count.active if count.valid(pod)}
-    doubled = count.indexed and len(own) < len(count.active)
+    own = {pod.number for pod in state.active if state.has_valid_index(pod)}
+    doubled = state.indexed and len(own) < len(state.active)
     if too_many <= 0 and not doubled:
         return []
     going: list[Pod] = []
-    staying = sorted(count.active, key=lambda pod: deletion_order(count.detail(pod)))
+    staying = sorted(state.active, key=lambda pod: deletion_order(state.detail(pod)))
     if doubled:
-        last = {pod.number: pod for pod in staying if count.valid(pod)}
+        last = {pod.number: pod for pod in staying if state.has_valid_index(pod)}
         going = [pod for pod in staying if last.get(pod.number) is not pod]
         staying = [pod for pod in staying if last.get(pod.number) is pod]
     return going + staying[: max(0, too_many - len(going))]
 
 
-def _create_pods(count: JobState, plan: Plan, missing: int) -> int:
+def _create_pods(state: JobState, plan: Plan, missing: int) -> int:
     """Plan new pods, or requeue for the end of their back-off; returns how many."""
-    job = count.job
-    regarding = reference(JOBS, job.namespace, job.name, job.uid)
-    numbered: list[int | None] = [None] * missing
-    if count.indexed:
-        numbered = list(_indexes_to_start(count, plan, missing))
-    maker = PodBuilder(job)
-    done = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
-    failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
-    for index, group in zip(numbered, slow_start(len(numbered)), strict=True):
-        body = maker.pod(index, None if count.index_limit is None or index is None else _failures_before(count, index))
-        plan.writes.append(
-            Write("create", PODS, job.namespace, body=body, group=group, on_success=done, on_failure=failed)
-        )
-    return len(numbered)
+    builder = PodBuilder(state.job)
+    if state.indexed:
+        bodies = [
+            builder.pod(index, None if state.index_limit is None else _failures_before(state, index))
+            for index in _indexes_to_start(state, plan, missing)
+        ]
+    else:
+        bodies = [builder.pod(None, None)] * missing
+    plan.writes += create_pods(reference_to(JOBS, state.job), bodies)
+    return len(bodies)
 
 
-def _indexes_to_start(count: JobState, plan: Plan, missing: int) -> list[int]:
+def _indexes_to_start(state: JobState, plan: Plan, missing: int) -> list[int]:
     """The indexes that get a pod now."""
     busy = [
         pod.number
-        for pod in count.pods
-        if pod.number >= 0 and (pod.active or (count.waits_for_termination and pod.terminating))
+        for pod in state.pods
+        if pod.number >= 0 and (pod.active or (state.waits_for_termination and pod.terminating))
     ]
-    taken = indexes.union(count.succeeded_indexes, count.failed_indexes or [], indexes.from_indexes(busy))
-    found = indexes.missing(taken, missing, count.completions or 0)
-    pauses = {index: _index_backoff(count, index) for index in found if index in count.replaced}
+    taken = indexes.union(state.succeeded_indexes, state.failed_indexes or [], indexes.from_indexes(busy))
+    found = indexes.missing(taken, missing, state.completions or 0)
+    pauses = {index: _index_backoff(state, index) for index in found if index in state.replaced}
     now = [index for index in found if not pauses.get(index)]
     if pauses and not now:
-        _requeue(plan, min(pauses.values()))
+        requeue(plan, min(pauses.values()))
     return now
 
 
-def _index_backoff(count: JobState, index: int) -> float:
-    pod = count.replaced[index]
-    return backoff.remaining_delay(sum(count.index_failures(pod)) + 1, count.ended_at(pod), count.now)
+def _index_backoff(state: JobState, index: int) -> float:
+    pod = state.replaced[index]
+    return backoff.remaining_delay(sum(state.index_failures(pod)) + 1, state.ended_at(pod), state.now)
 
 
-def _failures_before(count: JobState, index: int) -> tuple[int, int]:
+def _failures_before(state: JobState, index: int) -> tuple[int, int]:
     """The counts that a new pod takes over from the one that it replaces."""
-    before = count.replaced.get(index)
+    before = state.replaced.get(index)
     if before is None:
         return 0, 0
-    counted, ignored = count.index_failures(before)
-    return (counted + 1, ignored) if count.verdict(before).counted else (counted, ignored + 1)
+    counted, ignored = state.index_failures(before)
+    return (counted + 1, ignored) if state.verdict(before).counted else (counted, ignored + 1)
 
 
-def _delete_pods(count: JobState, plan: Plan, pods: list[Pod], *, tracked: bool) -> None:
+def _delete_pods(state: JobState, plan: Plan, pods: list[Pod], *, tracked: bool) -> None:
     """Plan deletions. tracked: the pods still have to be counted, so they keep their finalizer."""
-    job = count.job
-    regarding = reference(JOBS, job.namespace, job.name, job.uid)
+    regarding = reference_to(JOBS, state.job)
     if not tracked:
-        plan.writes += [remove_tracking_finalizer(pod.namespace, pod.name, pod.uid, 0) for pod in pods if pod.tracked]
-    for pod in pods:
-        plan.writes.append(
-            Write(
-                "delete",
-                PODS,
-                pod.namespace,
-                pod.name,
-                uid=pod.uid,
-                # A pod that has lost its finalizer is never counted, so it must not wait for the others.
-                group=1 if pod.tracked else 0,
-                missing_ok=True,
-                on_success=Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}"),
-                on_failure=Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning"),
-            )
-        )
+        plan.writes += [remove_tracking_finalizer(pod, 0) for pod in pods if pod.tracked]
+    # A pod that has lost its finalizer is never counted, so it must not wait for the others.
+    plan.writes += (delete_pod(regarding, pod, 1 if pod.tracked else 0) for pod in pods)
 
 
-def _subtract_pods(numbers: PodCounts, pods: list[Pod]) -> PodCounts:
+def _subtract_pods(counts: PodCounts, pods: list[Pod]) -> PodCounts:
     ready = sum(pod.ready == "True" for pod in pods)
-    return PodCounts(numbers.active - len(pods), numbers.ready - ready, numbers.terminating + len(pods))
-
-
-def _requeue(plan: Plan, seconds: float) -> None:
-    plan.requeue_after = min(seconds, plan.requeue_after or seconds)
+    return PodCounts(counts.active - len(pods), counts.ready - ready, counts.terminating + len(pods))
 
 
 CONTROLLER = Controller(
@@ -331,10 +303,7 @@ CONTROLLER = Controller(
         Watch(
             PODS,
             Pod,
-            (
-                ItsController("Job"),
-                SelectedBy(Job, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences")),
-            ),
+            (ItsController("Job"), possible_adopters(Job)),
             labels=True,
         ),
         Watch(PODS, PodDetail),

@@ -64,7 +64,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     owners = (find_controller(pod.owners) for pod in batch if pod.deleted is None)
     unseen = {(each["name"], each["uid"]) for each in owners if each and views[JobOutcome].of_uid(each["uid"]) is None}
     plan.writes += [Write("absent", JOBS, namespace, job, uid=uid, missing_ok=True) for job, uid in sorted(unseen)]
-    plan.writes += [remove_tracking_finalizer(namespace, pod.name, pod.uid, 1) for pod in batch]
+    plan.writes += [remove_tracking_finalizer(pod, 1) for pod in batch]
     if len(batch) < len(orphans):
         plan.requeue_after = _REQUEUE_SECONDS
     return plan

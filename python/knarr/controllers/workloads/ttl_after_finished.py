@@ -7,9 +7,10 @@ from datetime import datetime, timedelta
 from typing import Annotated, NamedTuple
 
 from knarr.client.resources import JOBS
+from knarr.controllers._plans import delete_object
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import time_or_none
 
@@ -42,18 +43,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.requeue_after = left
     else:
         # Check the revision, because the TTL may have been changed meanwhile.
-        plan.writes.append(
-            Write(
-                "delete",
-                JOBS,
-                job.namespace,
-                job.name,
-                uid=job.uid,
-                revision=job.revision,
-                propagation="Foreground",
-                missing_ok=True,
-            )
-        )
+        plan.writes.append(delete_object(JOBS, job, revision=job.revision, propagation="Foreground"))
     return plan
 
 

@@ -35,13 +35,13 @@ _FETCH_FAILED: Final = "unable to fetch metrics from custom metrics API: "
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """The target of an autoscaler. desired and actual: the replicas in its spec and in its status."""
+    """The target of an autoscaler."""
 
     namespace: str
     selector: str
     pods: Sequence[Object]
-    desired: int
-    actual: int
+    desired: int  # spec.replicas
+    actual: int  # status.replicas
     tolerance: Tolerance
     now: datetime
 

@@ -18,6 +18,10 @@ _WINDOW_SECONDS: Final = 300  # the default stabilization window
 _SCALE_UP_FACTOR: Final = 2  # without a behavior, one step multiplies the replicas by at most this factor
 _SCALE_UP_MIN: Final = 4  # one step may always scale up to this many replicas
 _WITHIN_RANGE: Final = ("DesiredWithinRange", "the desired count is within the acceptable range")
+_TOO_MANY: Final = ("TooManyReplicas", "the desired replica count is more than the maximum replica count")
+_TOO_FEW: Final = ("TooFewReplicas", "the desired replica count is less than the minimum replica count")
+_UP_LIMIT: Final = ("ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
+_DOWN_LIMIT: Final = ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
 
 
 class ScaleEvent(NamedTuple):
@@ -43,8 +47,6 @@ class History:
 
 
 class LimitedRecommendation(NamedTuple):
-    """The result of limiting a recommendation."""
-
     replicas: int
     able: tuple[str, str]  # reason and message of AbleToScale
     limited: bool  # whether ScalingLimited is true
@@ -56,11 +58,11 @@ def limit_recommendation(
 ) -> LimitedRecommendation:
     """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
-    up, down = ((behavior or {}).get(way) or {} for way in ("scaleUp", "scaleDown"))
+    up, down = ((behavior or {}).get(direction) or {} for direction in ("scaleUp", "scaleDown"))
     window_up = up.get("stabilizationWindowSeconds") or 0
     window_down = down.get("stabilizationWindowSeconds")
     window_down = _WINDOW_SECONDS if window_down is None else window_down
-    steady = (
+    stabilized = (
         _stabilize(past, current, wanted, now, window_up, window_down)
         if behavior
         else _highest_recommendation(past, wanted, now)
@@ -68,7 +70,7 @@ def limit_recommendation(
     past.recommended.append(Recommendation(wanted, now))
     oldest = now - timedelta(seconds=max(window_up, window_down))
     past.recommended = [one for one in past.recommended if one.at >= oldest]
-    if steady == wanted:
+    if stabilized == wanted:
         able = ("ReadyForNewScale", "recommended size matches current size")
     elif behavior and wanted >= current:
         able = (
@@ -82,10 +84,10 @@ def limit_recommendation(
         )
     low, high = spec.get("minReplicas", 1), spec["maxReplicas"]
     if behavior:
-        replicas, limit = _apply_behavior(past, up, down, current, steady, low, high, now)
+        replicas, limit = _apply_behavior(past, up, down, current, stabilized, low, high, now)
     else:
-        replicas, limit = _apply_default_limits(current, steady, low, high)
-    return LimitedRecommendation(replicas, able, replicas != steady, limit)
+        replicas, limit = _apply_default_limits(current, stabilized, low, high)
+    return LimitedRecommendation(replicas, able, replicas != stabilized, limit)
 
 
 def _highest_recommendation(past: History, wanted: int, now: datetime) -> int:
@@ -104,11 +106,9 @@ def _stabilize(past: History, current: int, wanted: int, now: datetime, window_u
 def _apply_default_limits(current: int, wanted: int, low: int, high: int) -> tuple[int, tuple[str, str]]:
     limit = max(_SCALE_UP_FACTOR * current, _SCALE_UP_MIN)
     if wanted < low:
-        return low, _too_few_reason()
+        return low, _TOO_FEW
     if wanted > min(high, limit):
-        return min(high, limit), _rate_limit_reason(
-            "increasing", "ScaleUpLimit"
-        ) if high > limit else _too_many_reason()
+        return min(high, limit), _UP_LIMIT if high > limit else _TOO_MANY
     return wanted, _WITHIN_RANGE
 
 
@@ -120,20 +120,16 @@ def _apply_behavior(
     if wanted > current:
         limit = max(current, _policy_limit(past.changes, up, current, now, 1))
         if wanted > min(high, limit):
-            return min(high, limit), _rate_limit_reason(
-                "increasing", "ScaleUpLimit"
-            ) if high > limit else _too_many_reason()
+            return min(high, limit), _UP_LIMIT if high > limit else _TOO_MANY
     elif wanted < current:
         limit = min(current, _policy_limit(past.changes, down, current, now, -1))
         if wanted < max(low, limit):
-            return max(low, limit), _rate_limit_reason(
-                "decreasing", "ScaleDownLimit"
-            ) if low < limit else _too_few_reason()
+            return max(low, limit), _DOWN_LIMIT if low < limit else _TOO_FEW
     return wanted, _WITHIN_RANGE
 
 
-def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, now: datetime, way: int) -> int:
-    """The limit that the policies set. way: 1 up, -1 down."""
+def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, now: datetime, direction: int) -> int:
+    """The replica count up to which the policies allow scaling. `direction` is 1 for up, and -1 for down."""
     if rules["selectPolicy"] == "Disabled":
         return current
     limits: list[int] = []
@@ -141,22 +137,10 @@ def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, no
         after = now - timedelta(seconds=policy["periodSeconds"])
         before = current - sum(change.by for change in changes if change.at > after)
         if policy["type"] == "Pods":
-            limits.append(before + way * policy["value"])
-        elif way > 0:
+            limits.append(before + direction * policy["value"])
+        elif direction > 0:
             limits.append(math.ceil(before * (1 + policy["value"] / 100)))
         else:
             limits.append(int(before * (1 - policy["value"] / 100)))
-    furthest = (way > 0) == (rules["selectPolicy"] != "Min")
+    furthest = (direction > 0) == (rules["selectPolicy"] != "Min")
     return max(limits) if furthest else min(limits)
-
-
-def _too_many_reason() -> tuple[str, str]:
-    return "TooManyReplicas", "the desired replica count is more than the maximum replica count"
-
-
-def _too_few_reason() -> tuple[str, str]:
-    return "TooFewReplicas", "the desired replica count is less than the minimum replica count"
-
-
-def _rate_limit_reason(how: str, reason: str) -> tuple[str, str]:
-    return reason, f"the desired replica count is {how} faster than the maximum scale rate"

@@ -23,8 +23,7 @@ class Clock:
     """The clock of a time zone. Instants are whole seconds since 1970."""
 
     def __init__(self, zone: str | None) -> None:
-        """zone: None is the time zone of this process. Raises ZoneInfoNotFoundError, or ValueError for an invalid
-        name."""
+        """Without a zone, use the process's own. Raises ZoneInfoNotFoundError, or ValueError for an invalid name."""
         self.zone = ZoneInfo(zone) if zone is not None else None
 
     def local_time(self, instant: int) -> datetime:
@@ -33,7 +32,7 @@ class Clock:
             return datetime.fromtimestamp(instant, self.zone).replace(tzinfo=None)
         return datetime.fromtimestamp(instant + time.localtime(instant).tm_gmtoff, UTC).replace(tzinfo=None)
 
-    def begin(self, day: date) -> int:
+    def start_of_day(self, day: date) -> int:
         """The first instant of a day: midnight, or later if that is skipped."""
         midnight = int(datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp())
         # Zones are less than 15 hours from UTC.
@@ -58,18 +57,18 @@ class Schedule:
         instant += 1
         last = self.clock.local_time(instant).year + _SEARCH_YEARS
         while True:
-            shown = self.clock.local_time(instant)
-            if shown.year > last:
+            local = self.clock.local_time(instant)
+            if local.year > last:
                 return None
-            if not times.months >> shown.month & 1:
-                following = shown.replace(day=1) + timedelta(days=32)
-                instant = self.clock.begin(following.date().replace(day=1))
-            elif not self._runs_on(shown.date()):
-                instant = self.clock.begin(shown.date() + timedelta(days=1))
-            elif not times.hours >> shown.hour & 1:
-                instant += _HOUR - shown.minute * 60 - shown.second
-            elif shown.second or not times.minutes >> shown.minute & 1:
-                instant += 60 - shown.second
+            if not times.months >> local.month & 1:
+                following = local.replace(day=1) + timedelta(days=32)
+                instant = self.clock.start_of_day(following.date().replace(day=1))
+            elif not self._runs_on(local.date()):
+                instant = self.clock.start_of_day(local.date() + timedelta(days=1))
+            elif not times.hours >> local.hour & 1:
+                instant += _HOUR - local.minute * 60 - local.second
+            elif local.second or not times.minutes >> local.minute & 1:
+                instant += 60 - local.second
             else:
                 return instant
 
@@ -99,8 +98,6 @@ class Schedule:
 
 
 class DueRun(NamedTuple):
-    """The run that is due."""
-
     latest: int | None  # the most recent scheduled time, if there is one
     many: bool = False  # more than 100 runs were missed
 

@@ -59,9 +59,6 @@ class Node(NamedTuple):
 
 
 class Pod(NamedTuple):
-    """A pod of a DaemonSet. terms: the required node affinity, which names the node of a pod that the scheduler has not
-    bound yet."""
-
     namespace: str
     name: str
     uid: str
@@ -70,6 +67,7 @@ class Pod(NamedTuple):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     node: Annotated[str | None, "spec.nodeName"]
+    # The required node affinity names the node of a pod that is not bound yet.
     terms: Annotated[list[dict[str, Any]] | None, f"spec.affinity.nodeAffinity.{_REQUIRED}.nodeSelectorTerms"]
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
@@ -90,7 +88,7 @@ class Pod(NamedTuple):
     def ended(self) -> bool:
         return self.phase in ("Succeeded", "Failed")
 
-    def wait(self, found: DaemonSet, now: datetime) -> float | None:
+    def seconds_until_available(self, found: DaemonSet, now: datetime) -> float | None:
         """Seconds until the pod counts as available, or None if it is not ready."""
         return seconds_until_available(self.ready, self.ready_since, found.min_ready, now)
 
@@ -101,7 +99,7 @@ class NodeFilter:
     def __init__(self, found: DaemonSet) -> None:
         self._placement = Placement(daemon_pod_spec(found.template))
 
-    def wants(self, node: Node) -> tuple[bool, bool]:
+    def should_run(self, node: Node) -> tuple[bool, bool]:
         """Whether the node should get a new pod, and whether an existing pod may stay."""
         placement = self._placement
         if not placement.names(node.name) or not placement.selects(node.name, node.labels):

@@ -70,18 +70,18 @@ def replace(
     pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
 
     def available(pod: Pod | None) -> bool:
-        return pod is not None and pod.wait(found, now) == 0.0
+        return pod is not None and pod.seconds_until_available(found, now) == 0.0
 
     if surge:
         return _create_first(pairs, wanted, surge, available)
     return _delete_first(pairs, unavailable or min(1, len(wanted)), available)
 
 
-def _delete_first(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod | None], bool]) -> Step:
-    """Delete old pods: first all that do not work, then others as long as at most `most` nodes lack an available
+def _delete_first(pairs: Mapping[str, Pair], limit: int, available: Callable[[Pod | None], bool]) -> Step:
+    """Delete old pods: first all that do not work, then others as long as at most `limit` nodes lack an available
     pod."""
     missing = 0
-    useless: list[Pod] = []
+    unavailable_old: list[Pod] = []
     candidates: list[Pod] = []
     for pair in pairs.values():
         new, old = pair or (None, None)
@@ -89,16 +89,16 @@ def _delete_first(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod
             candidates.append(old)
             continue
         if new is None and old is not None:
-            useless.append(old)
+            unavailable_old.append(old)
         if old is not None or not available(new):
             missing += 1
-    return Step(delete=useless + candidates[: max(0, most - missing)])
+    return Step(delete=unavailable_old + candidates[: max(0, limit - missing)])
 
 
 def _create_first(
-    pairs: Mapping[str, Pair], wanted: set[str], most: int, available: Callable[[Pod | None], bool]
+    pairs: Mapping[str, Pair], wanted: set[str], limit: int, available: Callable[[Pod | None], bool]
 ) -> Step:
-    """Create new pods next to old ones, on at most `most` nodes at once, and delete the old ones when the new ones are
+    """Create new pods next to old ones, on at most `limit` nodes at once, and delete the old ones when the new ones are
     available. Nodes that should not have a pod any more lose theirs when enough others are available."""
     step = Step()
     candidates: list[str] = []
@@ -123,6 +123,6 @@ def _create_first(
             candidates.append(node)
         else:
             step.create.append(node)
-    step.create += candidates[: max(0, most - surging)]
+    step.create += candidates[: max(0, limit - surging)]
     step.delete += leaving[: max(0, serving - len(wanted))]
     return step

@@ -77,7 +77,7 @@ class ReplicaSet(NamedTuple):
     def replicas(self) -> int:
         return 1 if self.replicas_given is None else self.replicas_given
 
-    def counted(self, field: str) -> int:
+    def status_count(self, field: str) -> int:
         return int((self.status or {}).get(field) or 0)
 
     def annotation(self, name: str) -> str:
@@ -91,23 +91,23 @@ class ReplicaSet(NamedTuple):
     @property
     def observed(self) -> bool:
         """Whether the status was written for the current spec."""
-        return self.counted("observedGeneration") >= (self.generation or 0)
+        return self.status_count("observedGeneration") >= (self.generation or 0)
 
     @property
     def empty(self) -> bool:
         """Whether it has no active pods and will create none."""
-        return self.replicas == 0 and self.counted("replicas") == 0 and self.observed
+        return self.replicas == 0 and self.status_count("replicas") == 0 and self.observed
 
     @property
     def available(self) -> int:
         """The available pods that a rollout can rely on. The status still counts pods that the set is about to delete,
         and a status for an earlier spec may count pods that are long gone."""
-        return min(self.counted("availableReplicas"), self.replicas) if self.observed else 0
+        return min(self.status_count("availableReplicas"), self.replicas) if self.observed else 0
 
     @property
-    def uncertain(self) -> bool:
+    def has_stale_status(self) -> bool:
         """Whether a stale status may hide available pods, which must not be removed as unhealthy."""
-        return not self.observed and min(self.counted("availableReplicas"), self.replicas) > 0
+        return not self.observed and min(self.status_count("availableReplicas"), self.replicas) > 0
 
 
 class Pod(NamedTuple):
@@ -131,11 +131,8 @@ def rolling_update_limits(deployment: Deployment) -> tuple[int, int]:
 
 @lru_cache(maxsize=256)  # cached, because each reconcile uses it several times
 def _resolve_limits(surge: int | str | None, unavailable: int | str | None, replicas: int) -> tuple[int, int]:
-    most, least = (
-        _resolve_percentage(surge, replicas, math.ceil),
-        _resolve_percentage(unavailable, replicas, math.floor),
-    )
-    return most, least or (0 if most else 1)
+    max_surge = _resolve_percentage(surge, replicas, math.ceil)
+    return max_surge, _resolve_percentage(unavailable, replicas, math.floor) or (0 if max_surge else 1)
 
 
 def max_unavailable(deployment: Deployment) -> int:
@@ -206,7 +203,7 @@ def min_available(deployment: Deployment) -> int:
 
 def scale_down_old_sets(deployment: Deployment, new: ReplicaSet, old: list[ReplicaSet]) -> dict[str, int]:
     """The new sizes of old sets, by uid. First broken pods are removed, then as many as availability allows."""
-    if any(row.uncertain for row in old):
+    if any(row.has_stale_status for row in old):
         return {}
     after = {row.uid: row.replicas for row in old}
     spare = sum(after.values()) + new.available - min_available(deployment)
@@ -225,7 +222,7 @@ def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]
     if len(active) <= 1:
         only = active[0] if active else new or (sorted_by_age(old)[-1] if old else None)
         return {} if only is None or only.replicas == deployment.replicas else {only.uid: deployment.replicas}
-    if any(row.uncertain for row in active):
+    if any(row.has_stale_status for row in active):
         return None
     if new is not None and _is_saturated(deployment, new):
         return {row.uid: 0 for row in old if row.replicas > 0}

@@ -39,12 +39,12 @@ def calculate(
     deployment: Deployment, new: ReplicaSet | None, sets: list[ReplicaSet], conditions: list[Object], now: datetime
 ) -> Object:
     """Build the status with its replica counts and the Available condition."""
-    available = sum(row.counted("availableReplicas") for row in sets)
+    available = sum(row.status_count("availableReplicas") for row in sets)
     status: Object = {
         "observedGeneration": deployment.generation or 0,
-        "replicas": sum(row.counted("replicas") for row in sets),
-        "updatedReplicas": new.counted("replicas") if new else 0,
-        "readyReplicas": sum(row.counted("readyReplicas") for row in sets),
+        "replicas": sum(row.status_count("replicas") for row in sets),
+        "updatedReplicas": new.status_count("replicas") if new else 0,
+        "readyReplicas": sum(row.status_count("readyReplicas") for row in sets),
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(row.replicas for row in sets) - available),
     }
@@ -70,15 +70,15 @@ def is_complete(deployment: Deployment, status: Object) -> bool:
 def _is_progressing(deployment: Deployment, status: Object) -> bool:
     before = deployment.status or {}
 
-    def was(field: str) -> int:
+    def previous_count(field: str) -> int:
         return int(before.get(field) or 0)
 
     old_after = status["replicas"] - status["updatedReplicas"]
     return bool(
-        status["updatedReplicas"] > was("updatedReplicas")
-        or old_after < was("replicas") - was("updatedReplicas")
-        or status["readyReplicas"] > was("readyReplicas")
-        or status["availableReplicas"] > was("availableReplicas")
+        status["updatedReplicas"] > previous_count("updatedReplicas")
+        or old_after < previous_count("replicas") - previous_count("updatedReplicas")
+        or status["readyReplicas"] > previous_count("readyReplicas")
+        or status["availableReplicas"] > previous_count("availableReplicas")
     )
 
 

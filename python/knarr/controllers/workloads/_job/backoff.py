@@ -44,12 +44,11 @@ def remaining_delay(failures: int, last: datetime, now: datetime) -> float:
 @dataclass(slots=True)
 class FailureStreak:
     """The failures of a Job since its last success. They are kept in memory, because an evicted or deleted pod
-    disappears as soon as it is counted. seen: the ended pods that still had their finalizer at the last update; None
-    before the first one."""
+    disappears as soon as it is counted."""
 
     failures: int = 0
     last: datetime = _NEVER
-    seen: frozenset[str] | None = None
+    seen: frozenset[str] | None = None  # The ended pods that still had their finalizer at the last update.
 
     def update(self, pods: list[Pod], ended: Callable[[Pod], bool], time_of: Callable[[Pod], datetime]) -> None:
         """Record newly ended pods. ended: whether a pod has succeeded or counts as failed. The first update also takes

@@ -21,8 +21,10 @@ from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
+from knarr.controllers._plans import Row, patch_object, patch_status, reference_to
 from knarr.controllers.runtime.declare import Lens
-from knarr.controllers.runtime.plan import Event, Write, reference
+from knarr.controllers.runtime.objects import set_condition
+from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._job import backoff, indexes, policy
 from knarr.controllers.workloads._job.indexes import Intervals
 from knarr.controllers.workloads._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, index_failure_counts
@@ -53,8 +55,6 @@ class FinishCondition:
 
 @dataclass(frozen=True, slots=True)
 class PodCounts:
-    """The counts of pods in a status."""
-
     active: int
     ready: int
     terminating: int
@@ -110,7 +110,7 @@ class JobState:
         return pod.phase == "Failed" or (not self.waits_for_termination and pod.terminating)
 
     def has_outcome(self, pod: Pod) -> bool:
-        return (pod.phase == "Succeeded" or self.failed(pod)) and self.valid(pod)
+        return (pod.phase == "Succeeded" or self.failed(pod)) and self.has_valid_index(pod)
 
     def verdict(self, pod: Pod) -> policy.Verdict:
         known = self._verdicts.get(pod.uid)
@@ -120,7 +120,7 @@ class JobState:
             self._verdicts[pod.uid] = known
         return known
 
-    def valid(self, pod: Pod) -> bool:
+    def has_valid_index(self, pod: Pod) -> bool:
         """Whether the pod's completion index is in range. Always true if the Job is not indexed."""
         return not self.indexed or 0 <= pod.number < (self.completions or 0)
 
@@ -128,12 +128,16 @@ class JobState:
     def new_successes(self) -> list[Pod]:
         """The succeeded pods that are neither counted nor listed in uncountedTerminatedPods."""
         known = self.uncounted
-        return [p for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p) and p.uid not in known]
+        return [
+            p
+            for p in self.pods
+            if p.phase == "Succeeded" and p.tracked and self.has_valid_index(p) and p.uid not in known
+        ]
 
     @cached_property
     def new_failures(self) -> list[Pod]:
         known = self.uncounted
-        return [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p) and p.uid not in known]
+        return [p for p in self.pods if p.tracked and self.failed(p) and self.has_valid_index(p) and p.uid not in known]
 
     @cached_property
     def failures(self) -> int:
@@ -144,7 +148,7 @@ class JobState:
     @cached_property
     def succeeded_indexes(self) -> Intervals:
         """The completed indexes, excluding those already failed: the server rejects an index in both lists."""
-        ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p))
+        ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.has_valid_index(p))
         return self._merge_indexes("completedIndexes", ended, self._recorded_indexes("failedIndexes"))
 
     @cached_property
@@ -164,7 +168,7 @@ class JobState:
         )
 
     def _fails_index(self, pod: Pod) -> bool:
-        if not (pod.tracked and self.valid(pod) and self.failed(pod)):
+        if not (pod.tracked and self.has_valid_index(pod) and self.failed(pod)):
             return False
         verdict = self.verdict(pod)
         return verdict.action == "FailIndex" or (
@@ -188,12 +192,12 @@ class JobState:
             self.failed_indexes or [],
             indexes.from_indexes(p.number for p in self.active if p.number >= 0),
         )
-        waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p)]
+        waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.has_valid_index(p)]
         waiting = [pod for pod in waiting if not indexes.contains(taken, pod.number)]
         waiting.sort(key=lambda pod: (sum(self.index_failures(pod)), self.ended_at(pod)))
         return {pod.number: pod for pod in waiting}
 
-    def seen(self) -> PodCounts:
+    def pod_counts(self) -> PodCounts:
         ready = sum(pod.ready == "True" for pod in self.active)
         return PodCounts(len(self.active), ready, sum(pod.terminating for pod in self.pods))
 
@@ -202,58 +206,49 @@ Change = Literal["", "Suspended", "Resumed"]
 
 
 def accounting_writes(
-    count: JobState, numbers: PodCounts, ending: FinishCondition | None, change: Change, group: int
+    state: JobState, counts: PodCounts, ending: FinishCondition | None, change: Change, group: int
 ) -> list[Write]:
-    """The writes that update the status and release ended pods. ending: why the Job should end. change: it was
-    suspended or resumed. group: the first free group."""
-    tally = _tally_ended_pods(count, ending)
-    now = format_time(count.now)
-    start = count.status.get("startTime")
+    """The writes that update the status and remove the finalizers of ended pods. Their groups start at `group`."""
+    tally = _tally_ended_pods(state, ending)
+    now = format_time(state.now)
+    start = state.status.get("startTime")
     # The server requires a finished Job to have a start time, unless `completions` is 0.
-    started = not count.spec.get("suspend") or (ending is not None and count.completions != 0)
+    started = not state.spec.get("suspend") or (ending is not None and state.completions != 0)
     if change == "Resumed" or (start is None and started):
         start = now
-    common = _pod_count_fields(numbers) | {
+    common: Object = {
+        "active": counts.active or None,
+        "ready": counts.ready,
+        "terminating": counts.terminating,
         "startTime": start,
-        "conditions": _conditions(count, ending, change, now) or None,
+        "conditions": _conditions(state, ending, change, now) or None,
     }
-    first = common | _counter_fields(count, tally)
-    last = common | _counter_fields(count, tally.settled())
-    event = _event(count, change, f"Job {change.lower()}") if change else None
+    first = common | _counter_fields(state, tally)
+    last = common | _counter_fields(state, tally.after_release())
+    event = _event(state, change, f"Job {change.lower()}") if change else None
     done = None
-    if ending is not None and not (tally.more or numbers.terminating):
+    if ending is not None and not (tally.more or counts.terminating):
         final = _condition(ending.final, "True", ending.reason, ending.message, now)
-        last["conditions"] = _with_condition(common["conditions"] or [], final)
+        last["conditions"] = set_condition(common["conditions"] or [], final)
         if ending.succeeded:
             last["completionTime"] = now
-            done = _event(count, "Completed", "Job completed")
+            done = _event(state, "Completed", "Job completed")
         else:
-            done = _event(count, ending.reason, ending.message, "Warning")
-    revision = count.job.revision
+            done = _event(state, ending.reason, ending.message, "Warning")
+    revision = state.job.revision
     if not tally.releasing:
-        return _status_patch(count, count.status, last, group, event or done, revision)
-    before = _status_patch(count, count.status, first, group, event, revision)
+        return _status_patch(state, state.status, last, group, event or done, revision)
+    before = _status_patch(state, state.status, first, group, event, revision)
     return [
         *before,
-        *(remove_tracking_finalizer(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.releasing),
-        *_status_patch(count, first, last, group + 2, done, 0 if before else revision),
+        *(remove_tracking_finalizer(pod, group + 1) for pod in tally.releasing),
+        *_status_patch(state, first, last, group + 2, done, 0 if before else revision),
     ]
 
 
-def remove_tracking_finalizer(namespace: str, name: str, uid: str, group: int) -> Write:
-    """Remove the finalizer from a pod."""
+def remove_tracking_finalizer(pod: Row, group: int) -> Write:
     body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [TRACKING]}}
-    return Write(
-        "patch",
-        PODS,
-        namespace,
-        name,
-        body,
-        patch_type="strategic",
-        uid=uid,
-        group=group,
-        missing_ok=True,
-    )
+    return patch_object(PODS, pod, body, patch_type="strategic", group=group, missing_ok=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,7 +262,7 @@ class _Tally:
     releasing: list[Pod]
     more: bool = False  # the next plan has to continue
 
-    def settled(self) -> _Tally:
+    def after_release(self) -> _Tally:
         """The counters as they will be once the finalizers are removed."""
         return replace(
             self,
@@ -278,67 +273,63 @@ class _Tally:
         )
 
 
-def _tally_ended_pods(count: JobState, ending: FinishCondition | None) -> _Tally:
+def _tally_ended_pods(state: JobState, ending: FinishCondition | None) -> _Tally:
     """Selects the pods to count now. If the Job fails, running pods count as failed too."""
-    tracked = {pod.uid for pod in count.pods if pod.tracked}
-    succeeding = [uid for uid in count.uncounted_successes if uid in tracked]
-    failing = [uid for uid in count.uncounted_failures if uid in tracked]
+    tracked = {pod.uid for pod in state.pods if pod.tracked}
+    succeeding = [uid for uid in state.uncounted_successes if uid in tracked]
+    failing = [uid for uid in state.uncounted_failures if uid in tracked]
     tally = _Tally(
-        int(count.status.get("succeeded") or 0) + len(count.uncounted_successes) - len(succeeding),
-        int(count.status.get("failed") or 0) + len(count.uncounted_failures) - len(failing),
+        int(state.status.get("succeeded") or 0) + len(state.uncounted_successes) - len(succeeding),
+        int(state.status.get("failed") or 0) + len(state.uncounted_failures) - len(failing),
         succeeding,
         failing,
         # A uid that is added to a counter must lose its finalizer in the same plan, or its pod would count twice.
-        [pod for pod in count.pods if pod.uid in count.uncounted and pod.tracked],
+        [pod for pod in state.pods if pod.uid in state.uncounted and pod.tracked],
     )
-    kept = {pod.uid for pod in count.replaced.values()}
-    all_go = ending is not None or count.job.deleted is not None
-    room = max(_BATCH_SIZE, len(count.pods) // _ROUNDS) - len(succeeding) - len(failing)
-    for pod in count.pods:
-        if not pod.tracked or pod.uid in count.uncounted:
+    kept = {pod.uid for pod in state.replaced.values()}
+    releases_all = ending is not None or state.job.deleted is not None
+    room = max(_BATCH_SIZE, len(state.pods) // _ROUNDS) - len(succeeding) - len(failing)
+    for pod in state.pods:
+        if not pod.tracked or pod.uid in state.uncounted:
             continue
-        succeeded, failed = pod.phase == "Succeeded", count.failed(pod)
-        if not (all_go or succeeded or (failed and pod.uid not in kept)):
+        succeeded, failed = pod.phase == "Succeeded", state.failed(pod)
+        if not (releases_all or succeeded or (failed and pod.uid not in kept)):
             continue
         if room <= 0:
             return replace(tally, more=True)
         tally.releasing.append(pod)
-        if not count.valid(pod):
+        if not state.has_valid_index(pod):
             continue
         if succeeded:
             room -= 1
-            if not count.indexed:
+            if not state.indexed:
                 succeeding.append(pod.uid)
-        elif (failed or (ending is not None and not ending.succeeded)) and count.verdict(pod).counted:
+        elif (failed or (ending is not None and not ending.succeeded)) and state.verdict(pod).counted:
             room -= 1
             failing.append(pod.uid)
     return tally
 
 
-def _pod_count_fields(numbers: PodCounts) -> Object:
-    return {"active": numbers.active or None, "ready": numbers.ready, "terminating": numbers.terminating}
-
-
-def _counter_fields(count: JobState, tally: _Tally) -> Object:
+def _counter_fields(state: JobState, tally: _Tally) -> Object:
     counters: Object = {
-        "succeeded": (count.successes if count.indexed else tally.succeeded) or None,
+        "succeeded": (state.successes if state.indexed else tally.succeeded) or None,
         "failed": tally.failed or None,
         "uncountedTerminatedPods": {"succeeded": tally.succeeding or None, "failed": tally.failing or None},
     }
-    if count.indexed:
-        counters["completedIndexes"] = indexes.format_intervals(count.succeeded_indexes) or None
-        if count.failed_indexes is not None:
-            counters["failedIndexes"] = indexes.format_intervals(count.failed_indexes)
+    if state.indexed:
+        counters["completedIndexes"] = indexes.format_intervals(state.succeeded_indexes) or None
+        if state.failed_indexes is not None:
+            counters["failedIndexes"] = indexes.format_intervals(state.failed_indexes)
     return counters
 
 
-def _conditions(count: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
-    conditions: list[Object] = count.status.get("conditions") or []
-    if ending is not None and not count.job.is_true(ending.interim):
-        conditions = _with_condition(conditions, _condition(ending.interim, "True", ending.reason, ending.message, now))
+def _conditions(state: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
+    conditions: list[Object] = state.status.get("conditions") or []
+    if ending is not None and not state.job.is_true(ending.interim):
+        conditions = set_condition(conditions, _condition(ending.interim, "True", ending.reason, ending.message, now))
     if change:
         status = "True" if change == "Suspended" else "False"
-        conditions = _with_condition(
+        conditions = set_condition(
             conditions, _condition("Suspended", status, f"Job{change}", f"Job {change.lower()}", now)
         )
     return conditions
@@ -349,45 +340,21 @@ def _condition(kind: str, status: str, reason: str, message: str, now: str) -> O
     return {"type": kind, "status": status, **times, "reason": reason, "message": message}
 
 
-def _with_condition(conditions: list[Object], new: Object) -> list[Object]:
-    """Replace the condition of the same type, or add it at the end."""
-    kinds = [each["type"] for each in conditions]
-    if new["type"] not in kinds:
-        return [*conditions, new]
-    place = kinds.index(new["type"])
-    return [*conditions[:place], new, *conditions[place + 1 :]]
-
-
-def _event(count: JobState, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
-    job = count.job
-    return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, kind)
+def _event(state: JobState, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
+    return Event(reference_to(JOBS, state.job), reason, message, kind)
 
 
 def _status_patch(
-    count: JobState, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
+    state: JobState, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
 ) -> list[Write]:
     """A patch with the differences, if there are any."""
 
-    def plain(value: Any) -> Any:
+    def without_empty(value: Any) -> Any:
         return {k: v for k, v in value.items() if v} if isinstance(value, dict) else value
 
-    changed = {key: value for key, value in after.items() if plain(before.get(key)) != plain(value)}
+    changed = {key: value for key, value in after.items() if without_empty(before.get(key)) != without_empty(value)}
     if not changed:
         return []
     if "uncountedTerminatedPods" not in before:
         changed["uncountedTerminatedPods"] = after["uncountedTerminatedPods"]
-    job, body = count.job, {"status": changed}
-    return [
-        Write(
-            "patch",
-            JOBS,
-            job.namespace,
-            job.name,
-            body,
-            "status",
-            uid=job.uid,
-            revision=revision,
-            group=group,
-            on_success=event,
-        )
-    ]
+    return [patch_status(JOBS, state.job, {"status": changed}, revision=revision, group=group, on_success=event)]

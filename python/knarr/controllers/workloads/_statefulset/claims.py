@@ -15,10 +15,11 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
+from knarr.controllers._plans import patch_object, reference_to
 from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers.runtime.declare import Outdated, Question, Views
 from knarr.controllers.runtime.objects import controller_reference
-from knarr.controllers.runtime.plan import Event, Write, reference
+from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._statefulset.pods import Member, StatefulSet, ordinal_of
 
 TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
@@ -58,13 +59,12 @@ def limit_warning(found: StatefulSet) -> Event | None:
         return None
     limits = f"at most {TEMPLATES_MAX} claims, whose objects have {PLAN_BYTES_MAX >> 20} MiB in all"
     text = f"the StatefulSet is not reconciled: volumeClaimTemplates may give a pod {limits}"
-    return Event(reference(STATEFUL_SETS, found.namespace, found.name, found.uid), "TooManyClaims", text, "Warning")
+    return Event(reference_to(STATEFUL_SETS, found), "TooManyClaims", text, "Warning")
 
 
 def create_missing(views: Views, found: StatefulSet, member: Member, group: int) -> list[Write]:
-    """Creates the missing claims of a pod."""
     writes = []
-    regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
+    regarding = reference_to(STATEFUL_SETS, found)
     for template in found.claims:
         name = _claim_name(template, member)
         if views[Claim].get(found.namespace, name) is not None:
@@ -113,10 +113,10 @@ def find_terminating(views: Views, found: StatefulSet, member: Member) -> Claim 
     return next((claim for claim in claims if claim.deleted or _has_former_owner(found, member, claim)), None)
 
 
-def apply_retention(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
-    """Sets the owners with which the claims of a pod are deleted. beyond: the pod is being scaled down. A claim with
-    another controller gets no second one."""
-    if beyond and _policy_deletes(found, "whenScaled"):
+def apply_retention(views: Views, found: StatefulSet, member: Member, condemned: bool, group: int) -> list[Write]:
+    """Set the owner references that the retention policy requires on a pod's claims, unless they have another
+    controller. `condemned` means that the pod is being scaled down."""
+    if condemned and _policy_deletes(found, "whenScaled"):
         ours = [controller_reference(PODS, member.name, member.pod.uid)] if member.pod else []
     else:
         ours = [found.reference()] if _policy_deletes(found, "whenDeleted") else []
@@ -128,10 +128,10 @@ def apply_retention(views: Views, found: StatefulSet, member: Member, beyond: bo
     return writes
 
 
-def remove_stale_owners(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+def remove_stale_owners(views: Views, found: StatefulSet, member: Member, condemned: bool, group: int) -> list[Write]:
     """Removes the owners that the policy does not allow any more, and adds none."""
     forbidden = set() if _policy_deletes(found, "whenDeleted") else {found.uid}
-    if member.pod and not (beyond and _policy_deletes(found, "whenScaled")):
+    if member.pod and not (condemned and _policy_deletes(found, "whenScaled")):
         forbidden.add(member.pod.uid)
     writes = []
     for claim in _managed_claims(views, found, member):
@@ -158,7 +158,7 @@ def conflict_warnings(views: Views, found: StatefulSet, member: Member) -> list[
     """A warning for each claim to which a policy Delete cannot be applied."""
     if not _policy_deletes(found, "whenDeleted") and not _policy_deletes(found, "whenScaled"):
         return []
-    regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
+    regarding = reference_to(STATEFUL_SETS, found)
     return [
         Event(regarding, "ConflictingController", _CONFLICT.format(claim.name), "Warning")
         for claim in _existing_claims(views, found, member)
@@ -182,7 +182,7 @@ def confirm_unchanged(views: Views, found: StatefulSet) -> None:
 
 def _policy_deletes(found: StatefulSet, when: str) -> bool:
     """Whether the retention policy `when` (whenDeleted or whenScaled) is Delete."""
-    return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
+    return bool((found.spec_field("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
 
 
 def _current_owner_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
@@ -212,22 +212,20 @@ def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Cl
 def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:
     """A patch that sets the claim's owners, or nothing if they already match."""
 
-    def brief(references: list[Object]) -> list[tuple[str, bool]]:
+    def comparison_key(references: list[Object]) -> list[tuple[str, bool]]:
         return sorted((owner["uid"], bool(owner.get("controller"))) for owner in references)
 
-    if brief(owners) == brief(claim.owners or []):
+    if comparison_key(owners) == comparison_key(claim.owners or []):
         return []
     kept = {owner["uid"] for owner in owners}
     gone = [{"$patch": "delete", "uid": owner["uid"]} for owner in claim.owners or () if owner["uid"] not in kept]
+    body = {"metadata": {"ownerReferences": [*owners, *gone]}}
     return [
-        Write(
-            "patch",
+        patch_object(
             PERSISTENT_VOLUME_CLAIMS,
-            claim.namespace,
-            claim.name,
-            {"metadata": {"ownerReferences": [*owners, *gone]}},
+            claim,
+            body,
             patch_type="strategic",
-            uid=claim.uid,
             revision=claim.revision,
             group=group,
             missing_ok=True,

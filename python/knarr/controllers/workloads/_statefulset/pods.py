@@ -35,51 +35,48 @@ class StatefulSet(NamedTuple):
     spec: Annotated[dict[str, Any] | None, "spec"]
     status: Annotated[dict[str, Any] | None, "status"]
 
-    def given(self, field: str) -> Any:
+    def spec_field(self, field: str) -> Any:
         return (self.spec or {}).get(field)
 
     @property
     def replicas(self) -> int:
-        value = self.given("replicas")
+        value = self.spec_field("replicas")
         return 1 if value is None else int(value)
 
     @property
     def start(self) -> int:
         """The first ordinal."""
-        return int((self.given("ordinals") or {}).get("start") or 0)
+        return int((self.spec_field("ordinals") or {}).get("start") or 0)
 
     @property
     def min_ready(self) -> int:
-        return int(self.given("minReadySeconds") or 0)
+        return int(self.spec_field("minReadySeconds") or 0)
 
     @property
     def ordered(self) -> bool:
         """Whether each pod must wait until all earlier pods are available."""
-        return bool(self.given("podManagementPolicy") != "Parallel")
+        return bool(self.spec_field("podManagementPolicy") != "Parallel")
 
     @property
     def rolling(self) -> bool:
-        return bool((self.given("updateStrategy") or {}).get("type") != "OnDelete")
+        return bool((self.spec_field("updateStrategy") or {}).get("type") != "OnDelete")
 
     @property
     def partition(self) -> int | None:
         """How many pods, counted from the first, keep their template; None if not set."""
-        given = (self.given("updateStrategy") or {}).get("rollingUpdate")
+        given = (self.spec_field("updateStrategy") or {}).get("rollingUpdate")
         return None if given is None else int(given.get("partition") or 0)
 
     @property
     def claims(self) -> list[dict[str, Any]]:
         """The claim templates for each pod."""
-        return self.given("volumeClaimTemplates") or []
+        return self.spec_field("volumeClaimTemplates") or []
 
     def reference(self) -> Object:
         return controller_reference(STATEFUL_SETS, self.name, self.uid)
 
 
 class Pod(NamedTuple):
-    """A pod of a StatefulSet. unscheduled: why it has no node. It changes when a claim disappears, even one without the
-    set's labels."""
-
     namespace: str
     name: str
     uid: str
@@ -89,6 +86,7 @@ class Pod(NamedTuple):
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
+    # This message changes when a claim disappears, so even a claim without the set's labels causes a reconcile.
     unscheduled: Annotated[str | None, "status.conditions[type=PodScheduled].message"]
 
     @property
@@ -98,7 +96,7 @@ class Pod(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An ordinal and its pod; None: it does not exist yet."""
+    """An ordinal and its pod, if that exists."""
 
     ordinal: int
     name: str
@@ -158,8 +156,8 @@ def new_pod(found: StatefulSet, member: Member, template: dict[str, Any]) -> Obj
     ]
     volumes += [volume for volume in pod["spec"].get("volumes") or () if volume["name"] not in claimed]
     pod["spec"] = pod["spec"] | {"hostname": member.name}
-    if found.given("serviceName"):
-        pod["spec"]["subdomain"] = found.given("serviceName")
+    if found.spec_field("serviceName"):
+        pod["spec"]["subdomain"] = found.spec_field("serviceName")
     if volumes:
         pod["spec"]["volumes"] = volumes
     return pod

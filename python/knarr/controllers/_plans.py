@@ -1,0 +1,50 @@
+"""Builds the parts of a plan from rows. Each write is conditional on the row's uid."""
+
+from __future__ import annotations
+
+from typing import Protocol, TypedDict, Unpack
+
+from knarr.client.protocol import Object, PatchType, Resource
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+
+
+class Row(Protocol):
+    @property
+    def namespace(self) -> str: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def uid(self) -> str: ...
+
+
+class WriteOptions(TypedDict, total=False):
+    patch_type: PatchType
+    revision: int
+    propagation: str
+    grace_period: int
+    group: int
+    missing_ok: bool
+    on_success: Event | None
+    on_failure: Event | None
+
+
+def patch_object(resource: Resource, row: Row, body: Object, **options: Unpack[WriteOptions]) -> Write:
+    return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, **options)
+
+
+def patch_status(resource: Resource, row: Row, body: Object, **options: Unpack[WriteOptions]) -> Write:
+    return Write("patch", resource, row.namespace, row.name, body, "status", uid=row.uid, **options)
+
+
+def delete_object(resource: Resource, row: Row, **options: Unpack[WriteOptions]) -> Write:
+    options.setdefault("missing_ok", True)
+    return Write("delete", resource, row.namespace, row.name, uid=row.uid, **options)
+
+
+def reference_to(resource: Resource, row: Row) -> Object:
+    return reference(resource, row.namespace, row.name, row.uid)
+
+
+def requeue(plan: Plan, seconds: float) -> None:
+    """Reconcile the key again after `seconds`, unless the plan already asks for an earlier time."""
+    plan.requeue_after = seconds if plan.requeue_after is None else min(plan.requeue_after, seconds)
