@@ -121,7 +121,7 @@ def test_the_status_does_not_wait_for_a_silent_server(config: Config, monkeypatc
 def test_an_upload_that_was_not_verified_is_removed_and_replaces_nothing(
     server: S3Server, config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_killed: bool
 ) -> None:
-    good, pieces = backups.create_backup(config), backup_s3.Bucket._pieces
+    good, pieces = backups.create_backup(config), backup_s3.Bucket._read_chunks
 
     def damage_first(bucket: backup_s3.Bucket, url) -> Iterator[bytes]:
         if is_killed:
@@ -130,7 +130,7 @@ def test_an_upload_that_was_not_verified_is_removed_and_replaces_nothing(
         return pieces(bucket, url)
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt if is_killed else Refusal):
-        patch.setattr(backup_s3.Bucket, "_pieces", damage_first)
+        patch.setattr(backup_s3.Bucket, "_read_chunks", damage_first)
         backups.create_backup(config)
     assert backup_state.read(config).backups == (good,)
     assert key_of(good) in server.keys(tmp_path.name) and len(server.keys(tmp_path.name)) == 1 + is_killed

@@ -5,12 +5,17 @@ from __future__ import annotations
 import functools
 import json
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from knarr.apiserver.http import JSON
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 Handle = Callable[..., tuple[int, str, bytes]]
+
+
+# The query of a read that this master serves from its own state, without waiting for a leader.
+ANY_REVISION: Final = {"resourceVersion": "0"}
 
 
 class Local:

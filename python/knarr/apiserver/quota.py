@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from knarr import _core
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.errors import StatusError
 
 log = logging.getLogger("knarr.apiserver")
@@ -72,7 +72,7 @@ class SharedQuota:
 
     def _has_node(self, name: str) -> bool:
         try:
-            self._local.request("get", "", "v1", "nodes", "", name, query={"resourceVersion": "0"})
+            self._local.request("get", "", "v1", "nodes", "", name, query=ANY_REVISION)
         except StatusError as error:
             return error.code != 404
         return True

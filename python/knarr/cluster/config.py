@@ -111,7 +111,7 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
 
 
 def with_defaults(config: Config, fields: Sequence[str]) -> Config:
-    """These settings, with some fields reset."""
+    """A copy of `config` in which `fields` have their default values."""
     defaults: dict[str, Any] = {name: DEFAULTS[name] for name in fields}
     return dataclasses.replace(config, **defaults)
 

@@ -46,9 +46,9 @@ def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say) 
         load(config, str(archive), nodes, say)
 
 
-async def _export_image(where: str, name: str, archive: Path) -> None:
-    await wait_for_engine(where, DOCKER_SECONDS)
-    store = DockerStore(Engine(where))
+async def _export_image(endpoint: str, name: str, archive: Path) -> None:
+    await wait_for_engine(endpoint, DOCKER_SECONDS)
+    store = DockerStore(Engine(endpoint))
     try:
         await store.image_id(name)  # This raises a clear error if the image does not exist.
         with await asyncio.to_thread(archive.open, "wb") as file:
@@ -79,16 +79,16 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
         load(config, str(archive), nodes, say)
 
 
-def _docker_responds(where: str) -> bool:
+def _docker_responds(endpoint: str) -> bool:
     try:
-        asyncio.run(wait_for_engine(where, seconds=0.0))
+        asyncio.run(wait_for_engine(endpoint, seconds=0.0))
     except AgentError:
         return False
     return True
 
 
-def _url(where: str) -> str:
-    return where if where.startswith("unix://") else f"unix://{where}"
+def _url(endpoint: str) -> str:
+    return endpoint if endpoint.startswith("unix://") else f"unix://{endpoint}"
 
 
 def _run_builder(*command: str) -> None:

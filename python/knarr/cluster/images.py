@@ -73,23 +73,23 @@ async def distribute(config: Config, made: list[Entry], say: Say) -> None:
     async with admin_client(config) as client:
         await patch_image_list(client, {entry.key: entry.text() for entry in made})
         for entry in made:
-            away = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
+            not_ready = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
             say(f"{entry.name} is on {'its nodes' if entry.nodes else 'all nodes'}")
-            if away:
-                say(f"{', '.join(away)} will fetch it once Ready")
+            if not_ready:
+                say(f"{', '.join(not_ready)} will fetch it once Ready")
 
 
 async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
     """Wait until the Ready nodes have an image, and return the other nodes that lack it. Raises Refusal with each
     node's reason once none of them makes progress."""
-    deadline, said = Deadline(STALL_SECONDS), ""
+    deadline, last_message = Deadline(STALL_SECONDS), ""
     # Nodes abort stalled transfers, so a running one is progress. A retry counts once it outlasts the earlier attempts.
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
-        waiting, away = nodes_lacking(entry, nodes)
+        waiting, not_ready = nodes_lacking(entry, nodes)
         if not waiting:
-            return away
+            return not_ready
         transfers = {node["metadata"]["name"]: transfers_of(node) for node in nodes}
         for name in waiting:
             for image, transfer in transfers[name].items():
@@ -101,8 +101,8 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
             hint = "the nodes keep trying; see `knarr image ls`, and agent.log on these nodes"
             raise Refusal(f"{entry.name} did not reach {reasons}", hint)
         parts = [f"{name} ({why})" if (why := each.error or each.step) else name for name, each in states.items()]
-        if said != (said := f"{entry.name}: waiting for {', '.join(parts)}"):
-            say(said)
+        if last_message != (last_message := f"{entry.name}: waiting for {', '.join(parts)}"):
+            say(last_message)
         await asyncio.sleep(POLL_SECONDS)
 
 

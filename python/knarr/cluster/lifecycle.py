@@ -24,6 +24,7 @@ from knarr.cluster.supervision import failures, notify, systemd
 from knarr.cluster.supervision.processes import (
     ROLES,
     STOP_SECONDS_MAX,
+    already_running_error,
     command,
     find_by_command_line,
     role_process,
@@ -52,7 +53,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
     if take_over:
         kill_supervisor(config)
 
-    def serving() -> None:
+    def report_serving() -> None:
         if config.master:
             say(f"serving on {config.server_url}")
             say(f"kubeconfig is {config.admin_kubeconfig}")
@@ -63,13 +64,13 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
     try:
         if not notify.is_supervised():  # If detached, the parent process has already done this.
             prepare_start(config)
-        Supervisor(config, serving).run()
+        Supervisor(config, report_serving).run()
     except (Refusal, OSError) as cause:
         refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         notify.report_refusal(refusal)
         if take_over and config.paths.config.exists():
-            with suppress(OSError):  # the journal has it too
-                write_private(failure_file(config), json.dumps([refusal.message, refusal.hint]).encode())
+            with suppress(OSError):  # The error is also in systemd's journal.
+                write_private(config.paths.unit_failure, json.dumps([refusal.message, refusal.hint]).encode())
         raise refusal from None
 
 
@@ -91,7 +92,7 @@ def up_detached(config: Config, say: Say) -> None:
             await_supervisor(config, say, running)
         except SupervisorEnded:
             continue
-        # a supervisor that was just killed may still look alive
+        # Check again, because a supervisor that was just killed may have looked alive.
         if running.alive():
             if unit is not None:
                 enable_unit(config, say, unit)
@@ -143,19 +144,17 @@ def run_preflight(config: Config, say: Say) -> None:
         checks.enforce(config, say)
 
     if supervisor_of(config) is not None:
-        raise Refusal(
-            f"a cluster already runs in {config.data_dir}", "check `knarr status`, or stop it with `knarr down`"
-        )
+        raise already_running_error(config)
     store_settings.check_etcd(config)
     refuse_abandoning_pods(config)
-    if config.real and os.geteuid() == 0 and shutil.which("ip"):  # the checks below report if one is missing
+    if config.real and os.geteuid() == 0 and shutil.which("ip"):  # `check_host` reports a lack of root or `ip`.
         from knarr.cluster.supervision import node_netns
 
         node_netns.check_available(config)
     if config.paths.run.exists():
         lock = try_lock(config)
         if lock is None:
-            raise Refusal(f"a cluster already runs in {config.data_dir}", "run `knarr down` first")
+            raise already_running_error(config, "run `knarr down` first")
         stop_unrecorded_roles(config)
         os.close(lock)
     run_in_child(check_host, "the host could not be checked")
@@ -183,7 +182,7 @@ def refuse_abandoning_pods(config: Config) -> None:
 
 
 def refuse_other_settings(config: Config) -> None:
-    """A running cluster keeps its settings. Raises Refusal if others are given."""
+    """Raises Refusal if `config` differs from the settings of the running cluster."""
     other = config.differing_flags(load(config.data_dir)) if saved_settings(config.data_dir) else []
     if other:
         raise Refusal(
@@ -269,7 +268,7 @@ def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
 
     If the supervisor ends, the unit is stopped: systemd would otherwise retry a start that the user saw fail.
     """
-    failure_file(config).unlink(missing_ok=True)
+    config.paths.unit_failure.unlink(missing_ok=True)
     newly_enabled = enable_unit(config, say, unit)
     say(f"starting {unit.name}")
     supervisor = None
@@ -283,14 +282,9 @@ def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
         unit.stop()
         if newly_enabled:
             unit.set_enabled(False)
-        if failure_file(config).exists():
-            raise Refusal(*json.loads(failure_file(config).read_bytes())) from None
+        if config.paths.unit_failure.exists():
+            raise Refusal(*json.loads(config.paths.unit_failure.read_bytes())) from None
         raise Refusal(refusal.message, f"see `journalctl -u {unit.name}`") from None
-
-
-def failure_file(config: Config) -> Path:
-    """The message and hint with which the unit's supervisor last failed."""
-    return config.paths.run / "failure.json"
 
 
 def units_of(directory: str) -> set[systemd.Unit]:
@@ -364,8 +358,7 @@ def stop_servers(config: Config, say: Say) -> None:
 
 
 def tear_down_node(config: Config, node: int | None, say: Say) -> None:
-    """Remove the pods and finally the network, which marks their network namespace. node: a descriptor of that
-    namespace."""
+    """Remove the pods, then the network, whose mark identifies the namespace. `node` is the namespace's descriptor."""
     from knarr.agent import AgentError, remove_node
     from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
@@ -413,5 +406,5 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
 
 
 def say_on_stderr(text: str) -> None:
-    """Progress goes to standard error, because standard output is for the result."""
+    """Print progress to standard error, because standard output is for the result."""
     print(text, file=sys.stderr, flush=True)

@@ -9,116 +9,52 @@ from knarr.kits.system.paths import make_directory, write_atomic
 
 
 @dataclass(frozen=True, slots=True)
+class _Entry:
+    """An attribute of `Paths`: a fixed path below the data directory."""
+
+    path: str
+
+    def __get__(self, paths: Paths, owner: type) -> Path:
+        return paths.data_dir / self.path
+
+
+@dataclass(frozen=True, slots=True)
 class Paths:
     """The files of one data directory."""
 
     data_dir: Path
 
-    @property
-    def config(self) -> Path:
-        return self.data_dir / "config.json"
-
-    @property
-    def config_copy(self) -> Path:
-        """A copy of config.json, which is read if the original is missing."""
-        return self.data_dir / "config.copy"
-
-    @property
-    def store(self) -> Path:
-        return self.data_dir / "store"
-
-    @property
-    def pki(self) -> Path:
-        return self.data_dir / "pki"
-
-    @property
-    def admin_kubeconfig(self) -> Path:
-        return self.data_dir / "admin.conf"
+    config = _Entry("config.json")
+    config_copy = _Entry("config.copy")  # Read if config.json is missing.
+    store = _Entry("store")
+    external = _Entry("store/external")  # An empty file that exists once the cluster has data in etcd.
+    pki = _Entry("pki")
+    admin_kubeconfig = _Entry("admin.conf")
+    masters = _Entry("masters.json")  # The last known addresses of the masters.
+    invitation = _Entry("invitation")  # This master's identity in the group that it joined.
+    group = _Entry("group.json")  # This host's group of masters and, on a master, its store's applied index.
+    replaced = _Entry("replaced")  # The stores and keys that a restore or a join has replaced.
+    backups = _Entry("backups")  # The default directory of backups.
+    backup_state = _Entry("backups.json")
+    agent = _Entry("agent")
+    logs = _Entry("logs")
+    run = _Entry("run")
+    lock = _Entry("run/lock")
+    state = _Entry("run/state.json")
+    log_level = _Entry("run/log-level")
+    snapshot_scratch = _Entry("run/snapshots")  # New snapshots are verified here. It is locked meanwhile.
+    controllers_metrics = _Entry("run/controllers.sock")  # The server reads the controllers' metrics here.
+    renewal_failures = _Entry("run/renewal-failures")  # The number of failed certificate renewals.
+    node_netns = _Entry("run/netns")  # The inode of the node's network namespace.
+    refusals = _Entry("run/refusals.json")  # Why roles cannot start, for `knarr status`.
+    unit_failure = _Entry("run/failure.json")  # Why the systemd unit's supervisor last failed.
 
     def kubeconfig(self, role: str) -> Path:
         """The kubeconfig of `role` (controllers, agent, proxy)."""
         return self.data_dir / f"{role}.conf"
 
-    @property
-    def external(self) -> Path:
-        """An empty file that exists once the cluster has data in an external store."""
-        return self.store / "external"
-
-    @property
-    def masters(self) -> Path:
-        """The last known addresses of the masters."""
-        return self.data_dir / "masters.json"
-
-    @property
-    def invitation(self) -> Path:
-        """This master's identity in the group that it joined."""
-        return self.data_dir / "invitation"
-
-    @property
-    def group(self) -> Path:
-        """This host's group of masters, and on a master how far its store has come."""
-        return self.data_dir / "group.json"
-
-    @property
-    def replaced(self) -> Path:
-        """The stores and keys that a restore or a join has replaced."""
-        return self.data_dir / "replaced"
-
-    @property
-    def backups(self) -> Path:
-        """The default directory of backups."""
-        return self.data_dir / "backups"
-
-    @property
-    def backup_state(self) -> Path:
-        return self.data_dir / "backups.json"
-
-    @property
-    def snapshot_scratch(self) -> Path:
-        """The directory where new snapshots are verified. It is locked while a snapshot is saved."""
-        return self.run / "snapshots"
-
-    @property
-    def agent(self) -> Path:
-        return self.data_dir / "agent"
-
-    @property
-    def logs(self) -> Path:
-        return self.data_dir / "logs"
-
     def log(self, role: str) -> Path:
         return self.logs / f"{role}.log"
-
-    @property
-    def run(self) -> Path:
-        return self.data_dir / "run"
-
-    @property
-    def lock(self) -> Path:
-        return self.run / "lock"
-
-    @property
-    def state(self) -> Path:
-        return self.run / "state.json"
-
-    @property
-    def log_level(self) -> Path:
-        return self.run / "log-level"
-
-    @property
-    def controllers_metrics(self) -> Path:
-        """The socket from which the server reads the controllers' metrics."""
-        return self.run / "controllers.sock"
-
-    @property
-    def renewal_failures(self) -> Path:
-        """How often the supervisor has failed to renew certificates."""
-        return self.run / "renewal-failures"
-
-    @property
-    def node_netns(self) -> Path:
-        """The network namespace of the node."""
-        return self.run / "netns"
 
 
 def write_private(path: Path, data: bytes) -> None:

@@ -80,12 +80,8 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
         for own in (own for own in _node_ranges(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):
-                hint = (
-                    f"{OTHER_RANGE_HINT}, or --restore if this one was added before and lost"
-                    if may_be_reserved
-                    else OTHER_RANGE_HINT
-                )
-                raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", hint)
+                alternative = ", or --restore if this one was added before and lost" if may_be_reserved else ""
+                raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", OTHER_RANGE_HINT + alternative)
         if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
 

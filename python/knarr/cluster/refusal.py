@@ -16,15 +16,12 @@ JOIN_AS_MASTER = (
 
 
 class Refusal(Exception):
-    """An error that the user can fix.
-
-    message: what happened to what, on one line, without a full stop. hint: what to do about it.
-    """
+    """An error that the user can fix."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
-        self.message = message
-        self.hint = hint
+        self.message = message  # What went wrong, on one line and without a full stop.
+        self.hint = hint  # What to do about it.
 
     def text(self) -> str:
         """The lines for standard error: `error: ...` and, if there is one, `hint: ...`."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from fnmatch import fnmatchcase
 from urllib.parse import urlencode
 
@@ -60,9 +60,9 @@ LAGGARD_HINT = (
 
 @dataclass(frozen=True, slots=True)
 class Laggard:
-    """A host or an object that has not followed a stage. kind: master, node, ConfigMap or Secret."""
+    """A host or an object that has not followed a stage."""
 
-    kind: str
+    kind: str  # master, node, ConfigMap or Secret
     name: str
     reason: str
 
@@ -154,15 +154,15 @@ def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
 def find_laggards(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
     """The hosts or objects that are behind. `skipped` patterns never match masters. Raises ApiError, Refusal."""
 
-    def counts(each: Laggard) -> bool:
+    def is_awaited(each: Laggard) -> bool:
         return each.kind == "master" or not any(fnmatchcase(each.name, pattern) for pattern in skipped)
 
     masters = {each["name"] for each in get_members(config)["members"]}
     nodes = list(_list_all(config, "/api/v1/nodes"))
     if config.store:  # On etcd, only running masters are members.
         masters |= {each["metadata"]["name"] for each in nodes if CONTROL_PLANE in each["metadata"].get("labels", {})}
-    hosts = list(filter(counts, hosts_behind(nodes, masters, state.serial)))
-    return hosts or list(filter(counts, _objects_behind(config, state)))
+    hosts = list(filter(is_awaited, hosts_behind(nodes, masters, state.serial)))
+    return hosts or list(filter(is_awaited, _objects_behind(config, state)))
 
 
 def _summarize_laggards(laggards: Sequence[Laggard]) -> str:
@@ -303,13 +303,11 @@ class RotationDriver:
 
 
 def status(config: Config) -> Object:
-    """As printed by `knarr keys status -o json`. Raises Refusal."""
+    """The rotation's state, as printed by `knarr keys status -o json`. Raises Refusal."""
     with translate_api_errors("cannot read the state of the keys"):
         state = read_published(config).state
         if state is None:
             return {"stage": None, "keys": [], "started": None, "behind": []}
-        laggards = [
-            {"kind": each.kind, "name": each.name, "reason": each.reason} for each in find_laggards(config, state)
-        ]
+        laggards = [asdict(each) for each in find_laggards(config, state)]
     started = format_time(state.started)
     return {"stage": state.stage, "keys": state.keys, "started": started, "behind": laggards}

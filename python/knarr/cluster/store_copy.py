@@ -10,6 +10,7 @@ import dataclasses
 import secrets
 import time
 from collections.abc import Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -33,13 +34,13 @@ def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
         raise Refusal(
             "one of --from and --to must be a data directory, and the other one etcd://HOST:PORT", "see --help"
         )
-    inward = source.startswith(store_settings.SCHEME)
-    config = load(target if inward else source)
+    from_etcd = source.startswith(store_settings.SCHEME)
+    config = load(target if from_etcd else source)
     if not config.master:
         raise Refusal(f"{config.data_dir} contains a node, which has no data", "run it on a master")
     if supervisor_of(config) is not None or role_process(config, "server") is not None:
         raise Refusal(f"the cluster in {config.data_dir} is running", "stop all masters first: `knarr down`")
-    if inward:
+    if from_etcd:
         copy_from_etcd(config, source, given, say)
     else:
         copy_to_etcd(config, target, given, say)
@@ -62,11 +63,8 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
         raise problem
     begun = time.monotonic()
     try:
-        store = _core.Store.open(config.paths.store, checkpoint=store_guard.required_checkpoint(config))
-        try:
+        with closing(_core.Store.open(config.paths.store, checkpoint=store_guard.required_checkpoint(config))) as store:
             records, revision, kept = store.copy(store_settings.etcd_connection_settings(moved) | {"known": False})
-        finally:
-            store.close()
     except OSError as cause:
         raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
     earlier = latest_group(config)
@@ -96,24 +94,18 @@ def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: S
     saved = config.paths.run / "copied"
     saved.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        store = _core.Store.connect(store_settings.etcd_connection_settings(config))
-        try:
+        with closing(_core.Store.connect(store_settings.etcd_connection_settings(config))) as store:
             others = [each["name"] for each in store.members()[1] if each["name"] != config.node_name]
             if others:
                 raise Refusal(f"master {', '.join(others)} is running", "stop all masters first: `knarr down`")
             store.save(saved)
             move_store_aside(config)
             new_id = _core.Store.restore(config.paths.store, saved, config.node_name, config.member_address)
-            restored = _core.Store.open(config.paths.store)
-            try:
+            with closing(_core.Store.open(config.paths.store)) as restored:
                 differs = store.difference(restored)
-            finally:
-                restored.close()
             if differs is not None:
                 raise Refusal(f"the copy of {differs} differs from the original", "the data in etcd is unchanged")
             revision, records = store.revision(), store.stats()["cluster"]["keys"]
-        finally:
-            store.close()
     except OSError as cause:
         raise Refusal(str(cause), "the data in etcd is unchanged") from None
     finally:

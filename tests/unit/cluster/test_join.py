@@ -75,7 +75,7 @@ def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> N
     config = resolve_config(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example:443"})
     host_certificates.ensure(config)
     names = next(leaf.names for leaf in host_certificates.master_certificate_specs(config) if leaf.file == "apiserver")
-    assert "api.example" in names and tokens.join_url(config) == "https://api.example:443"
+    assert "api.example" in names and config.external_url == "https://api.example:443"
     assert "server: https://api.example:443\n" in file.read_text()
     assert "server: https://127.0.0.1:6443\n" in config.paths.admin_kubeconfig.read_text()
     with pytest.raises(Refusal, match="--control-plane-endpoint"):

@@ -135,7 +135,7 @@ def test_which_nodes_fit(found: Object, pod: Object, wanted: tuple[bool, bool]) 
     """(whether a pod is created there, whether an existing one stays)."""
     row = DaemonSet("n", "logs", "u", 1, None, 1, None, None, body(**pod)["spec"], None, None)
     meta = found["metadata"]
-    assert NodeFilter(row).wants(Node("", meta["name"], "u", 1, meta["labels"], found["spec"]["taints"])) == wanted
+    assert NodeFilter(row).should_run(Node("", meta["name"], "u", 1, meta["labels"], found["spec"]["taints"])) == wanted
 
 
 def test_a_node_that_fits_no_more_loses_its_pod() -> None:

@@ -15,6 +15,7 @@ from knarr.apiserver.aggregation.monitor import Monitor
 from knarr.apiserver.aggregation.registration import Registration
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import ApiServiceIndex, GroupVersion, Priority
+from knarr.apiserver.local import ANY_REVISION
 from knarr.apiserver.openapi.documents import OpenApi
 from knarr.apiserver.registry import Registry
 from knarr.errors import NotFound
@@ -107,8 +108,7 @@ class Aggregator:
 
     def _read(self, name: str) -> Object | None:
         try:
-            # Any revision will do, so this needs no leader.
-            return self._registry.local.request("get", *RESOURCE, name=name, query={"resourceVersion": "0"})
+            return self._registry.local.request("get", *RESOURCE, name=name, query=ANY_REVISION)
         except NotFound:
             return None
 

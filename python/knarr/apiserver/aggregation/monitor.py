@@ -21,7 +21,7 @@ from knarr.apiserver.aggregation.api_services import (
     with_availability,
 )
 from knarr.apiserver.http import JSON
-from knarr.apiserver.local import fence
+from knarr.apiserver.local import ANY_REVISION, fence
 from knarr.apiserver.registry import Registry
 from knarr.errors import Conflict, NotFound
 from knarr.kits.objects import Object
@@ -32,7 +32,6 @@ _POLL_SECONDS: Final = 1.0  # How often the Service and its endpoints are read.
 _RECHECK_SECONDS: Final = 30.0  # How often a working server is checked, as in Kubernetes.
 _RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
 _ATTEMPTS: Final = 5  # Each attempt goes to the next endpoint, and one success is enough.
-_ANY_REVISION: Final = {"resourceVersion": "0"}  # Reads at any revision work without a leader.
 
 
 class Monitor(threading.Thread):
@@ -95,10 +94,10 @@ class Monitor(threading.Thread):
         namespace, name = reference["namespace"], reference["name"]
         request = self._registry.local.request
         try:
-            service = request("get", "", "v1", "services", namespace, name, query=_ANY_REVISION)
+            service = request("get", "", "v1", "services", namespace, name, query=ANY_REVISION)
         except NotFound:
             return None, []
-        query = _ANY_REVISION | {"labelSelector": f"kubernetes.io/service-name={name}"}
+        query = ANY_REVISION | {"labelSelector": f"kubernetes.io/service-name={name}"}
         return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
 
     def _probe(self, api_service: Object) -> Availability:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, AcceptedNames
-from knarr.apiserver.local import Local, fence
+from knarr.apiserver.local import ANY_REVISION, Local, fence
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
@@ -100,8 +100,7 @@ class DefinitionController:
     def _reconcile_definition(self, name: str, term: int) -> None:
         local = fence(self._registry.local, term)
         try:
-            # Any revision will do, so this needs no leader.
-            definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
+            definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
             now = format_time(datetime.now(UTC))
             others = [known.summary for known in self._known.values()]
             status = custom_kinds.desired_status(definition, others, now)
@@ -203,7 +202,7 @@ class DefinitionController:
 def schema_of(local: Local, kind: Any) -> Object:
     """The schema of a custom kind (its document), read from its definition. Raises StatusError if that is gone."""
     name = kind["definedBy"]["name"]
-    definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
+    definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
     versions = definition["spec"]["versions"]
     found: Object = next((each for each in versions if each["name"] == kind["version"]), {})
     schema: Object = (found.get("schema") or {}).get("openAPIV3Schema") or {}

@@ -29,7 +29,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     node, master = (tokens.create(config, each, TOKEN_TTL_SECONDS) for each in (False, True))
     if output == "json":
         found = {
-            "server": tokens.join_url(config),
+            "server": config.external_url,
             "ca_hash": tokens.ca_hash(config),
             "node_token": node.text,
             "master_token": master.text,

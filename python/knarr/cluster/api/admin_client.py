@@ -57,10 +57,6 @@ def send_to_master(
         urls = [f"https://{at}"]
     elif config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
-    return _try_servers(config, urls, request, seconds)
-
-
-def _try_servers(config: Config, urls: list[str], request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
     pki, user = config.paths.pki, "admin" if config.master else "agent"
     why = "" if urls else "this host knows no other master"
     for url in urls:
@@ -101,20 +97,10 @@ def translate_api_errors(what: str, hint: str = "see `knarr status`") -> Iterato
         raise Refusal(f"{what}: {error.message}", hint) from None
 
 
-def probe(config: Config, path: str) -> tuple[bytes | None, str]:
-    """The body of a GET response, or None and why it failed, on one line."""
-    return _run_probe(path, lambda: send_to_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX))
-
-
-def probe_master(config: Config, address: str, path: str) -> tuple[bytes | None, str]:
-    """`probe` for the master at ADDRESS:PORT."""
-    urls = [f"https://{address}"]
-    return _run_probe(path, lambda: _try_servers(config, urls, lambda http: http.request("GET", path), SECONDS_MAX))
-
-
-def _run_probe(path: str, request: Callable[[], bytes]) -> tuple[bytes | None, str]:
+def probe(config: Config, path: str, at: str = "") -> tuple[bytes | None, str]:
+    """The body of a GET response, or None and a one-line error. `at` names the only ADDRESS:PORT to try."""
     try:
-        return request(), ""
+        return send_to_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX, at=at), ""
     except Refusal as refusal:
         return None, refusal.message
     except Unauthorized:

@@ -69,23 +69,23 @@ def start_forwarder(config: Config) -> _core.Forwarder:
 
     own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
-    made = _core.Forwarder(authority.read_bytes(), own, authority)
-    made.set_masters(known_addresses(config))
+    forwarder = _core.Forwarder(authority.read_bytes(), own, authority)
+    forwarder.set_masters(known_addresses(config))
     if (record := group_record.read(config)) is not None:
-        made.set_group(*dataclasses.astuple(record.latest))
-    made.serve(config.forwarder_host, config.forwarder_port)
-    return made
+        forwarder.set_group(*dataclasses.astuple(record.latest))
+    forwarder.serve(config.forwarder_host, config.forwarder_port)
+    return forwarder
 
 
 async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
     """Record the group that the forwarder uses. Returns when the group changes."""
-    import asyncio  # the server imports this module, and needs no event loop
+    import asyncio  # Imported late, because the server uses this module but needs no event loop.
 
     first = None
     while True:
         if (fields := forwarder.group()) is not None:
             group = group_record.Group(*fields)
-            if group != first and not config.master:  # a master's server keeps its record
+            if group != first and not config.master:  # On a master, the server writes the record.
                 record = group_record.read(config)
                 if record is None or group.founded > record.group.founded:
                     group_record.write(config, group_record.Record(group))
@@ -100,9 +100,7 @@ async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequ
     from knarr.client import HttpClient, Informer, load_kubeconfig
     from knarr.client.informer import ObjectSink
 
-    slices = ENDPOINT_SLICES
-
-    def changed(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
+    def on_slice(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
         masters = ready_addresses(item)
         if event == "DELETED" or not masters:
             return  # ignore an empty list: a cluster without masters could not have sent it
@@ -114,9 +112,9 @@ async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequ
             on_change(masters, masters)
 
     async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
-        sink = ObjectSink(changed)
+        selector = "kubernetes.io/service-name=kubernetes"
         await Informer(
-            client, slices, sink, namespace="default", label_selector="kubernetes.io/service-name=kubernetes"
+            client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", label_selector=selector
         ).run()
 
 

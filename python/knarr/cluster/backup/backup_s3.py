@@ -86,8 +86,8 @@ class Bucket:
             self._store.put(url.key, file, chunk_size=PART_BYTES, max_concurrency=PARALLEL_PARTS)
         try:
             stored = hashlib.sha256()
-            for piece in self._pieces(url):
-                stored.update(piece)
+            for chunk in self._read_chunks(url):
+                stored.update(chunk)
             if stored.digest() != expected:
                 raise Refusal(f"{url} differs from what was uploaded", "check the S3 server and its disks")
         except Refusal:
@@ -98,13 +98,13 @@ class Bucket:
     def download(self, url: Url, file: Path) -> None:
         """Create `file` with mode 0600."""
         with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
-            out.writelines(self._pieces(url))
+            out.writelines(self._read_chunks(url))
 
     def delete(self, url: Url) -> None:
         with self._translate_errors("cannot delete", url):
             self._store.delete(url.key)
 
-    def _pieces(self, url: Url) -> Iterator[bytes]:
+    def _read_chunks(self, url: Url) -> Iterator[bytes]:
         with self._translate_errors("cannot read", url):
             yield from map(bytes, self._store.get(url.key).stream(min_chunk_size=1 << 20))
 

@@ -49,7 +49,7 @@ def read(config: Config) -> State:
 
 
 def write(config: Config, state: State) -> None:
-    """Raises OSError."""
+    """Save the state. Raises OSError."""
     write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
 
 

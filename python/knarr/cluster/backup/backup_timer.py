@@ -37,7 +37,8 @@ class BackupTimer:
     """Runs the scheduled backups, and passes their metrics to `publish` in Prometheus' text format."""
 
     def __init__(self, config: Config, publish: Callable[[str], None]) -> None:
-        self.config, self.publish = config, publish
+        self.config = config
+        self.publish = publish
         self.stopping = threading.Event()
         self.thread = threading.Thread(target=self._run, name="backups", daemon=True)
 
@@ -51,7 +52,9 @@ class BackupTimer:
             self.thread.join(2 * INTERRUPT_SECONDS_MAX)
 
     def _run(self) -> None:
-        began, retry, failing = time.monotonic(), 0.0, False
+        began = time.monotonic()
+        retry_at = 0.0
+        failing = False
         while not self.stopping.is_set():
             state, now = backup_state.read(self.config), time.time()
             started = now - (time.monotonic() - began)
@@ -59,12 +62,12 @@ class BackupTimer:
             failing = failing and now >= due
             overdue = backup_state.is_overdue(self.config, state, started, now)
             self.publish(format_metrics(state, failing or bool(state.error), overdue))
-            wait = max(due - now, retry - time.monotonic())
+            wait = max(due - now, retry_at - time.monotonic())
             if wait > 0:
                 self.stopping.wait(min(wait, POLL_SECONDS))
             elif failing := not self._back_up():
                 following = parse_schedule(self.config.snapshot_schedule_cron).after(int(time.time())) or float("inf")
-                retry = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
+                retry_at = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
 
     def _back_up(self) -> bool:
         began = time.time()
@@ -78,14 +81,14 @@ class BackupTimer:
             why = f"the backup's process was killed by signal {-code}" if code < 0 else output
             log.error("the backup failed", extra={"error": why})
             state = backup_state.read(self.config)
-            if state.failed < began:  # the process could not record it
+            if state.failed < began:  # The child has not recorded its failure, so record it here.
                 error, hint = why.rpartition("\n")[2], f"see {self.config.paths.log('server')}"
                 with suppress(OSError):
                     backup_state.write(self.config, replace(state, error=error, hint=hint, failed=time.time()))
         return code == 0
 
     def _save(self) -> tuple[int, str]:
-        """The exit code and the output. Raises OSError."""
+        """Run `knarr snapshot save`, and return its exit code and output. Raises OSError."""
         arguments = [*command(), "snapshot", "save", "--data-dir", self.config.data_dir]
         environment = {name: value for name, value in os.environ.items() if name != notify.FD_VARIABLE}
         end = time.monotonic() + BACKUP_SECONDS_MAX

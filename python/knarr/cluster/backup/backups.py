@@ -73,10 +73,8 @@ def _upload(config: Config, prefix: Url) -> Backup:
     sizes = {each.path: each.size for each in bucket.objects(prefix)}
     state, now = backup_state.read(config), time.time()
     unverified, state = state.pending, _resolve_pending(state)
-    path, file = (
-        _unused_backup_path(config, state, now, str(prefix), sizes.__contains__),
-        config.paths.snapshot_scratch / "upload",
-    )
+    path = _unused_backup_path(config, state, now, str(prefix), sizes.__contains__)
+    file = config.paths.snapshot_scratch / "upload"
     with snapshots.write_verified_temp(config, file) as about:
         _require_leader(about)
         if unverified and sizes.get(unverified.path) == unverified.size:

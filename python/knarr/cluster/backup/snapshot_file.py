@@ -84,11 +84,8 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
         raise damage_error(file, str(cause)) if digests else _format_error(file, "") from None
     for name in (ABOUT, *KEYS, STORE):
         if name not in digests:
-            raise (
-                damage_error(file, f"it lacks {name}")
-                if ABOUT in digests
-                else _format_error(file, f": it lacks {name}")
-            )
+            why = f"it lacks {name}"
+            raise damage_error(file, why) if ABOUT in digests else _format_error(file, f": {why}")
     sums = files.pop(SUMS, None)
     if sums is not None and sums != _format_checksums({name: each for name, each in digests.items() if name != SUMS}):
         raise damage_error(file, "its checksums do not match")
@@ -134,7 +131,7 @@ def _decrypt(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) ->
 
 
 def _copy_and_hash(content: IO[bytes], to: Path | None) -> str:
-    """Returns the SHA-256."""
+    """Copy `content` to the file `to`, if there is one, and return its SHA-256."""
     digest = hashlib.sha256()
     with os.fdopen(os.open(to or os.devnull, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
         while piece := content.read(1 << 20):

@@ -6,6 +6,7 @@ import ipaddress
 import os
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from knarr.agent import AgentConfig
@@ -98,9 +99,7 @@ def check_proxy(config: Config, _host: Host) -> Iterator[Result]:
 def bypasses_proxy(text: str) -> bool:
     own = ipaddress.ip_address(text)
     for entry in (os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or "").split(","):
-        try:
+        with suppress(ValueError):  # The entry may be a host name.
             if entry.strip() == "*" or own in ipaddress.ip_network(entry.strip(), strict=False):
                 return True
-        except ValueError:  # The entry is a host name.
-            continue
     return own.is_loopback

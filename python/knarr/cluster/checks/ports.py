@@ -8,6 +8,8 @@ import os
 import socket
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 
 from knarr.agent import AgentConfig
 from knarr.cluster.checks.host import Host
@@ -18,6 +20,7 @@ from knarr.network.linux.links import links
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
+TCP_LISTEN = "0A"  # The state of a listening socket in /proc/net/tcp.
 
 
 def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
@@ -28,13 +31,13 @@ def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
         return
     fixes = {}
     if config.master and role_process(config, "server") is None:
-        for place in ((config.node_ip, config.port), ("127.0.0.1", config.port), (config.node_ip, config.port + 1)):
-            fixes[place] = other_port
+        for endpoint in ((config.node_ip, config.port), ("127.0.0.1", config.port), (config.node_ip, config.port + 1)):
+            fixes[endpoint] = other_port
     if role_process(config, "agent") is None:
         fixes[config.node_ip, AgentConfig.port] = "stop it, or give this node another address with --node-ip"
         fixes[config.forwarder_host, config.forwarder_port] = other_port
     # Report only one problem for each distinct fix.
-    problems = {found.fix: found for place, fix in reversed(fixes.items()) if (found := bind_error(*place, fix))}
+    problems = {found.fix: found for endpoint, fix in reversed(fixes.items()) if (found := bind_error(*endpoint, fix))}
     yield from problems.values() or [ok("no other program uses the cluster's ports")]
 
 
@@ -81,25 +84,19 @@ def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
 def describe_listener(address: str, port: int) -> str:
     """Name the process that listens on a port, as ` by NAME (pid N)`; "" if it is unknown."""
     inodes = listener_inodes(address, port)
-    for entry in os.listdir("/proc"):
-        if not entry.isdigit():
-            continue
-        try:
+    for entry in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
             if any(os.readlink(f"/proc/{entry}/fd/{fd}") in inodes for fd in os.listdir(f"/proc/{entry}/fd")):
                 return f" by {process_name(entry)} (pid {entry})"
-        except OSError:
-            continue
     return ""
 
 
 def process_name(pid: str) -> str:
     """The name of a process; for a script, the script and its first argument: `knarr server`. Raises OSError."""
-    with open(f"/proc/{pid}/cmdline") as file:
-        words = file.read().split("\0")[:-1]
+    words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1]
     if len(words) > 1 and os.path.basename(words[0]).startswith("python") and not words[1].startswith("-"):
         return " ".join([os.path.basename(words[1]), *words[2:3]])
-    with open(f"/proc/{pid}/comm") as file:
-        return file.read().strip()
+    return Path(f"/proc/{pid}/comm").read_text().strip()
 
 
 def listener_inodes(address: str, port: int) -> set[str]:
@@ -112,17 +109,13 @@ def listener_inodes(address: str, port: int) -> set[str]:
     inodes = set()
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         try:
-            with open(table) as file:
-                rows = [line.split() for line in file.readlines()[1:]]
+            rows = [line.split() for line in Path(table).read_text().splitlines()[1:]]
         except OSError:
             continue
         for fields in rows:
             local, _, number = fields[1].rpartition(":")
-            # 0A: TCP_LISTEN. An IPv6 socket contains a mapped IPv4 address at its end.
-            if (
-                fields[3] == "0A"
-                and int(number, 16) == port
-                and (not local.strip("0") or local.endswith(words.upper()))
-            ):
+            # An IPv6 socket contains a mapped IPv4 address at its end.
+            is_bound_here = not local.strip("0") or local.endswith(words.upper())
+            if fields[3] == TCP_LISTEN and int(number, 16) == port and is_bound_here:
                 inodes.add(f"socket:[{fields[9]}]")
     return inodes

@@ -17,15 +17,15 @@ def ok(message: str) -> Result:
 
 
 def warning(message: str, fix: str) -> Result:
-    """Something may not work."""
+    """A problem that may break a feature, but stops no start."""
     return Result("warning", message, fix)
 
 
 def error(message: str, fix: str) -> Result:
-    """Pods will not work properly. It stops the first start of a host, but no later one."""
+    """A problem that breaks pods. It stops only the first start of a host."""
     return Result("error", message, fix)
 
 
 def fatal(message: str, fix: str) -> Result:
-    """The roles cannot run. It stops every start."""
+    """A problem that keeps the roles from running. It stops every start."""
     return Result("error", message, fix, fatal=True)

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from knarr.cluster import lifecycle
-from knarr.cluster.address import source_address
+from knarr.cluster.address import bracket_ipv6, source_address
 from knarr.cluster.config import DEFAULTS, is_given, load, resolve_config, resolve_data_dir, saved_settings
 from knarr.cluster.hosts.join_request import (
     NEW_COMMAND_HINT,
@@ -29,6 +29,7 @@ from knarr.cluster.hosts.tokens import TOKEN
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, log_config, security
+from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.waiting import Say
 
 
@@ -53,7 +54,7 @@ def join(
         return
     for name in ("kubeconfig", "tls_san"):
         if given.get(name) and not master:
-            raise Refusal(f"--{name.replace('_', '-')} is for masters", "leave it out")
+            raise Refusal(f"{flag_of(name)} is for masters", "leave it out")
     detect = given.get("node_ip") in (None, "auto")
     chosen = {
         "node_ip": address_towards(url) if detect else given["node_ip"],
@@ -69,9 +70,9 @@ def join(
             f"{directory} holds a cluster's data, and {config.paths.config} is gone",
             "start it with `knarr up` and its flags, or name another directory with --data-dir",
         )
-    there = config.paths.data_dir.exists()
-    make_data_dir(config.paths)  # check this before the cluster relies on this host
-    fresh = not any(config.paths.data_dir.iterdir())
+    existed = config.paths.data_dir.exists()
+    make_data_dir(config.paths)  # An unusable directory must fail before the cluster accepts this host.
+    was_empty = not any(config.paths.data_dir.iterdir())
     try:
         authority = fetch_pinned_ca(url, ca_hash)
         cluster = fetch_cluster_settings(url, authority, token, say)
@@ -83,13 +84,13 @@ def join(
         audit.check_log_path(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
         lifecycle.run_preflight(dataclasses.replace(config, store=""), lambda _warning: None)
-        files = (join_as_master if master else join_as_node)(config, url, authority, token, given, say)
+        response = (join_as_master if master else join_as_node)(config, url, authority, token, given, say)
     except BaseException:  # This includes KeyboardInterrupt.
-        if fresh:
-            remove_partial_cluster(config.paths, there)
+        if was_empty:
+            remove_partial_cluster(config.paths, existed)
         raise
-    config = resolve_config(directory, {**dataclasses.asdict(config), **files.settings})
-    save_identity(config, files)
+    config = resolve_config(directory, {**dataclasses.asdict(config), **response.settings})
+    save_identity(config, response)
     say(f"joined {url} as {config.node_name}")
     lifecycle.up_detached(config, say)
 
@@ -103,8 +104,7 @@ def parse_server_url(text: str) -> str:
         port = 0
     if parts.scheme != "https" or not parts.hostname or not port or parts.path not in ("", "/"):
         raise Refusal(f"--server {text!r} is not a server's URL", "use one such as https://192.168.1.10:6443")
-    host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
-    return f"https://{host}:{port}"
+    return f"https://{bracket_ipv6(parts.hostname)}:{port}"
 
 
 def address_towards(url: str) -> str:

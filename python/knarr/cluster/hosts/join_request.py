@@ -28,7 +28,7 @@ from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SHARED
-from knarr.cluster.settings.setting import describe_value
+from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.deadline import Deadline
@@ -74,8 +74,6 @@ def find_ca(bundle: str, ca_hash: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class JoinResponse:
-    """The cluster's response to this host."""
-
     settings: dict[str, Any]
     masters: list[str]
     contents: dict[str, bytes]  # The files for the data directory, by path.
@@ -111,18 +109,14 @@ def join_as_node(
 
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: create_signing_request(key) for name, key in keys.items()}
-    asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
-    answer = request_join(url, authority, token, asked, say)
-    contents = {"pki/ca.crt": answer.get("authorities", authority).encode()}
+    request = {"name": config.node_name, "address": config.node_ip, "requests": requests}
+    response = request_join(url, authority, token, request, say)
+    contents = {"pki/ca.crt": response.get("authorities", authority).encode()}
     for name, key in keys.items():
         contents[f"pki/{name}.key"] = pem_of_key(key)
-        contents[f"pki/{name}.crt"] = answer["certificates"][name].encode()
-    return JoinResponse(
-        inherit_settings(SHARED_DEFAULTS | answer["settings"], given),
-        answer["masters"],
-        contents,
-        parse_group(answer.get("group")),
-    )
+        contents[f"pki/{name}.crt"] = response["certificates"][name].encode()
+    settings = inherit_settings(SHARED_DEFAULTS | response["settings"], given)
+    return JoinResponse(settings, response["masters"], contents, parse_group(response.get("group")))
 
 
 def join_as_master(
@@ -130,31 +124,32 @@ def join_as_master(
 ) -> JoinResponse:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     replaces: whether it takes the place of the member with its name. Raises Refusal."""
-    asked: dict[str, Any] = {
+    request: dict[str, Any] = {
         "name": config.node_name,
         "address": config.node_ip,
         "member": config.member_address,
         "raftCA": True,
         "replaces": replaces,
     }
-    asked["security"] = security.fingerprints(security.shared_settings(config))
-    answer = request_join(url, authority, token, asked, say)
-    contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
-    settings, group = inherit_settings(SHARED_DEFAULTS | answer["settings"], given), parse_group(answer.get("group"))
-    if "store" not in answer:
+    request["security"] = security.fingerprints(security.shared_settings(config))
+    response = request_join(url, authority, token, request, say)
+    contents = {f"pki/{name}": content.encode() for name, content in response["keys"].items()}
+    settings = inherit_settings(SHARED_DEFAULTS | response["settings"], given)
+    group = parse_group(response.get("group"))
+    if "store" not in response:
         # The cluster may have moved away from etcd.
         settings |= {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
-        contents["invitation"] = base64.b64decode(answer["invitation"])
-        if answer.get("raftCARequired"):
+        contents["invitation"] = base64.b64decode(response["invitation"])
+        if response.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""
-        return JoinResponse(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+        return JoinResponse(settings, response["masters"], contents, group, response.get("encryptionKeys", ""))
     # Files that this host's flags name override those of the cluster.
-    settings |= inherit_settings(answer["store"]["settings"], given)
-    for name, content in answer["store"]["files"].items():
+    settings |= inherit_settings(response["store"]["settings"], given)
+    for name, content in response["store"]["files"].items():
         if given.get(name) is None:
             contents[f"pki/{name}.pem"] = content.encode()
             settings[name] = str(config.paths.pki / f"{name}.pem")
-    return JoinResponse(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+    return JoinResponse(settings, response["masters"], contents, group, response.get("encryptionKeys", ""))
 
 
 def fetch_pinned_ca(url: str, ca_hash: str) -> str:
@@ -226,16 +221,18 @@ def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> di
         return {}
 
 
-def request_join(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
+def request_join(
+    url: str, authority: str, token: str, request: dict[str, Any], say: Say | None = None
+) -> dict[str, Any]:
     """The cluster's response to a request to join. Raises Refusal."""
     try:
-        return post_join_request(url, authority, token, asked, say)
+        return post_join_request(url, authority, token, request, say)
     except Unauthorized:
         raise Refusal("the token is unknown or has expired", NEW_COMMAND_HINT) from None
     except ApiError as error:
         hint = HINTS.get(error.code, NEW_COMMAND_HINT)
-        if error.code == 409 and "member" in asked:
-            hint += f"; a master that lost its disk comes back after `knarr member remove {asked['name']}` on another"
+        if error.code == 409 and "member" in request:
+            hint += f"; a master that lost its disk comes back after `knarr member remove {request['name']}` on another"
         raise Refusal(f"the cluster refuses: {error.message}", hint) from None
 
 
@@ -253,5 +250,5 @@ def inherit_settings(settings: dict[str, Any], given: Mapping[str, Any]) -> dict
     """The cluster's settings, applied to this host. Raises Refusal if the command line has other values."""
     for name, value in settings.items():
         if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):
-            raise Refusal(f"--{name.replace('_', '-')} is {describe_value(value)} in this cluster", "leave it out")
+            raise Refusal(f"{flag_of(name)} is {describe_value(value)} in this cluster", "leave it out")
     return settings

@@ -57,11 +57,8 @@ def require_lost_quorum(config: Config, record: Record | None, peer_list: list[s
         is_outdated = problem is not None or (
             record is not None and peers.find_successor_peer(record, current) is not None
         )
-        hint = (
-            store_guard.REPLACE_HINT
-            if is_outdated
-            else "nothing needs to be recovered; `knarr status` checks this host"
-        )
+        healthy_hint = "nothing needs to be recovered; `knarr status` checks this host"
+        hint = store_guard.REPLACE_HINT if is_outdated else healthy_hint
         raise Refusal(f"the cluster works: the master at {working.address} has a leader", hint)
     is_majority = 2 * (len(current) + 1) > len(peer_list) + 1
     if current and is_majority and store_guard.data_problem(config) is None:
@@ -101,7 +98,7 @@ def recover_store(config: Config) -> str:
         except OSError as cause:
             if not getattr(cause, "unusable", False) or not member.exists():
                 raise
-        member.rename(damaged)  # the new group does not need it, and it may be all that is damaged
+        member.rename(damaged)  # Retry without this file: it may be the only damage, and is no longer needed.
         try:
             return _core.Store.recover(config.paths.store, config.node_name, config.member_address)
         except OSError:

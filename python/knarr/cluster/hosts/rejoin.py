@@ -74,7 +74,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
 
 
 def require_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> None:
-    """Raises Refusal."""
+    """Raises Refusal if this host belongs to another cluster."""
     if is_same_cluster(known, cluster, authority):
         return
     hint = "check that this is the right host and command, or name another directory with --data-dir"
@@ -160,7 +160,7 @@ def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Sa
     if follow_group(known, cluster, authority, say) or is_new:
         masters.save_addresses(known, [cluster.address])
         if supervisor_of(known) is not None and (agent := role_process(known, "agent")) is not None:
-            agent.end(STOP_SECONDS_MAX["agent"])  # its successor reads the list, and finds the pods
+            agent.end(STOP_SECONDS_MAX["agent"])  # The restarted agent reads the new list, and adopts the pods.
 
 
 def follow_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -> bool:
@@ -195,14 +195,14 @@ def replace_identity(
     if master:
         security = fetch_cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
         config = with_files_read(apply_settings(config, inherit_security(config, security)), say)
-        files = join_as_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
+        response = join_as_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
     else:
-        files = join_as_node(config, cluster.url, authority, cluster.token, given, say)
-    config = apply_settings(config, files.settings)
+        response = join_as_node(config, cluster.url, authority, cluster.token, given, say)
+    config = apply_settings(config, response.settings)
     if aside := store_replacement.move_store_and_keys_aside(config):
         say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
     known.paths.masters.unlink(missing_ok=True)
-    save_identity(config, files)
+    save_identity(config, response)
     say(f"joined {cluster.url} again as {config.node_name}, a {config.role}")
     lifecycle.up_detached(config, say)
 

@@ -61,10 +61,10 @@ def restore_snapshot(
     if before is not None:
         config = startup.with_current_address(config, say)
     check_key_directory(config)
-    paths, there = config.paths, config.paths.data_dir.exists()
+    paths, existed = config.paths, config.paths.data_dir.exists()
     make_data_dir(paths)
-    fresh = not any(paths.data_dir.iterdir())
-    make_directory(paths.pki, 0o700)  # first, because it marks the directory as a cluster's
+    was_empty = not any(paths.data_dir.iterdir())
+    make_directory(paths.pki, 0o700)  # Create it first, because it marks the data directory as knarr's.
     lock, scratch = try_lock(config), paths.run / "restored"
     try:
         if lock is None or role_process(config, "server") is not None:
@@ -87,8 +87,8 @@ def restore_snapshot(
         begin_group(config, group, [*former, *(record.former if record else ())])
         security.with_files_read(config, say).save()
     except BaseException:
-        if fresh:
-            remove_partial_cluster(paths, there)
+        if was_empty:
+            remove_partial_cluster(paths, existed)
         raise
     finally:
         if lock is not None:
@@ -104,20 +104,22 @@ def restore_snapshot(
 
 
 def require_stopped_masters(
-    config: Config, in_place: bool, contents: SnapshotContents, fellows: list[str], say: Say
+    config: Config, in_place: bool, contents: SnapshotContents, peer_addresses: list[str], say: Say
 ) -> list[peers.Peer]:
     """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
     them. A restore on an unknown host only makes a separate copy of the cluster."""
     own, saved = masters.own_address(config), contents.about.get("masters", [])
-    found = peers.probe(config, fellows)
-    found += peers.probe(config, [each for each in saved if each not in (own, *fellows)], contents.files["pki/ca.crt"])
+    found = peers.probe(config, peer_addresses)
+    found += peers.probe(
+        config, [each for each in saved if each not in (own, *peer_addresses)], contents.files["pki/ca.crt"]
+    )
     if working := ", ".join(each.address for each in found if each.ready):
         if in_place or own in saved:
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
             raise Refusal(f"the cluster still works, on the masters at {working}", hint)
         say(f"warning: the saved cluster still works at {working}; this is a copy of it, which its hosts must not join")
     if in_place or own in saved:
-        master_status.refuse_unverified(config, {*fellows, *saved} - {own}, found)
+        master_status.refuse_unverified(config, {*peer_addresses, *saved} - {own}, found)
     return found
 
 

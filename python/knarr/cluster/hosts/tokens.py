@@ -115,12 +115,6 @@ def parse_ttl(text: str) -> float:
     return seconds
 
 
-def join_url(config: Config) -> str:
-    """The URL for joining hosts: the load balancer in front of the masters, if there is one."""
-    endpoint = config.control_plane_endpoint
-    return f"https://{endpoint}" if endpoint else config.server_url
-
-
 def ca_hash(config: Config) -> str:
     """The value for `--ca-hash`."""
     from knarr.kits.crypto.certificates import key_hash
@@ -131,4 +125,4 @@ def ca_hash(config: Config) -> str:
 def join_command(config: Config, token: Token) -> str:
     """The command to run on the joining host."""
     master = " --master" if token.master else ""
-    return f"knarr join --server {join_url(config)} --token {token.text} --ca-hash {ca_hash(config)}{master}"
+    return f"knarr join --server {config.external_url} --token {token.text} --ca-hash {ca_hash(config)}{master}"

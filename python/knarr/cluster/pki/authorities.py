@@ -101,7 +101,6 @@ def derived_key(authority_key: ec.EllipticCurvePrivateKey, label: bytes) -> ec.E
 def self_signed_authority(
     common_name: str, key: ec.EllipticCurvePrivateKey, not_before: datetime.datetime, not_after: datetime.datetime
 ) -> x509.Certificate:
-    """The certificate of a CA."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     return signed_authority(common_name, key, not_before, not_after, name, key)
 

@@ -50,7 +50,7 @@ def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePriv
         raise Refusal(f"{pki / 'ca.key'} is not the key of {pki / 'ca.crt'}", repair_hint(pki / "ca.key")) from None
 
 
-def check_dates(path: Path, certificate: x509.Certificate, cure: str) -> None:
+def check_dates(path: Path, certificate: x509.Certificate, hint: str) -> None:
     """Raises Refusal if a certificate is not valid now. The files cannot tell whether it or the clock is wrong."""
     now = datetime.datetime.now(datetime.UTC)
     if certificate.not_valid_before_utc > now:
@@ -60,7 +60,7 @@ def check_dates(path: Path, certificate: x509.Certificate, cure: str) -> None:
     else:
         return
     message = f"the certificate {path} {what} this machine's clock says {now:%Y-%m-%d %H:%M} UTC"
-    raise Refusal(message, f"set the clock if it is wrong; otherwise {cure}")
+    raise Refusal(message, f"set the clock if it is wrong; otherwise {hint}")
 
 
 def _run_check(check: Callable[[Config], None], config: Config) -> Refusal | None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 import datetime
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -84,7 +85,7 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
     return [
         CertificateSpec("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
         *([member_certificate_spec(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
-        *(replace(leaf, host=host_identity(config)) for leaf in of_host),
+        *(replace(spec, host=host_identity(config)) for spec in of_host),
     ]
 
 
@@ -102,8 +103,8 @@ def member_certificate_spec(config: Config, file: str) -> CertificateSpec:
 
 
 def ensure(config: Config, anew: bool = False) -> None:
-    """Create or replace missing and outdated certificates, keys and kubeconfigs. Idempotent, unless the renewal of a
-    master's certificates is requested."""
+    """Create or replace missing and outdated certificates, keys and kubeconfigs. With `anew`, a master replaces its
+    valid certificates too."""
     folder = config.paths.pki
     make_directory(folder, 0o700)
     rotation = keyring.apply_local_state(folder, config.master)
@@ -122,8 +123,8 @@ def ensure(config: Config, anew: bool = False) -> None:
         raft_ca.remove_legacy_certificate(config)
     if not host_identity(config):  # a master that did not join is the first, was restored, or was renamed
         write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
-    for leaf in master_certificate_specs(config):
-        ensure_certificate(folder, leaf, authority, authority_key, anew)
+    for spec in master_certificate_specs(config):
+        ensure_certificate(folder, spec, authority, authority_key, anew)
     for name in CHAINED_CERTIFICATES if rotation else ():
         keyring.attach_chain(folder / f"{name}.crt", rotation)
     raft_authority, raft_key = RAFT.ensure(
@@ -141,12 +142,12 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
         credentials.check_dates(certificate, found, RENEW)
         return found, found_key
     require_new_cluster(folder, certificate)
-    made_key = make_key()
+    new_key = make_key()
     now = datetime.datetime.now(datetime.UTC)
-    made = self_signed("kubernetes", made_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
-    write_private(key, pem_of_key(made_key))
+    made = self_signed("kubernetes", new_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
+    write_private(key, pem_of_key(new_key))
     write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
-    return made, made_key
+    return made, new_key
 
 
 def extend_authority(folder: Path) -> None:
@@ -193,30 +194,27 @@ def ensure_token_key(folder: Path) -> None:
 
 def ensure_certificate(
     folder: Path,
-    leaf: CertificateSpec,
+    spec: CertificateSpec,
     authority: x509.Certificate,
     authority_key: ec.EllipticCurvePrivateKey,
     anew: bool = False,
 ) -> None:
-    certificate, key = folder / f"{leaf.file}.crt", folder / f"{leaf.file}.key"
+    certificate, key = folder / f"{spec.file}.crt", folder / f"{spec.file}.key"
     if certificate.exists() and key.exists() and not anew:
-        try:
-            if is_current(read_certificate(certificate), read_key(key), leaf, authority):
+        with suppress(Refusal):  # A damaged certificate is replaced like a missing one.
+            if is_current(read_certificate(certificate), read_key(key), spec, authority):
                 return
-        except Refusal:
-            pass  # a damaged certificate is treated like a missing one, because nothing depends on it
-    made_key = make_key()
-    made = sign(leaf, made_key.public_key(), authority, authority_key)
+    new_key = make_key()
+    made = sign(spec, new_key.public_key(), authority, authority_key)
     # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
-    write_private(key, pem_of_key(made_key, sec1=leaf.file == "admin"))
+    write_private(key, pem_of_key(new_key, sec1=spec.file == "admin"))
     write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
 
 
 def is_current(
-    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, leaf: CertificateSpec, authority: x509.Certificate
+    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, spec: CertificateSpec, authority: x509.Certificate
 ) -> bool:
-    """Whether a certificate still matches `leaf`, this key and this CA, and has more than a third of its lifetime
-    left."""
+    """Whether a certificate matches `spec`, its key and the CA, and has more than a third of its lifetime left."""
     now = datetime.datetime.now(datetime.UTC)
     if certificate.public_key() != key.public_key():
         return False
@@ -224,11 +222,11 @@ def is_current(
         return False
     if certificate.not_valid_after_utc - now < datetime.timedelta(days=LEAF_DAYS) / 3:
         return False
-    if not is_issued_by(certificate, authority) or host_of(certificate) != leaf.host:
+    if not is_issued_by(certificate, authority) or host_of(certificate) != spec.host:
         return False
-    if [a.value for a in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)] != [leaf.common_name]:
+    if [a.value for a in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)] != [spec.common_name]:
         return False
-    return not leaf.names or has_names(certificate, leaf.names)
+    return not spec.names or has_names(certificate, spec.names)
 
 
 def has_names(certificate: x509.Certificate, names: tuple[str, ...]) -> bool:

@@ -12,7 +12,7 @@ from knarr.cluster.refusal import Refusal
 
 def write_all(config: Config) -> None:
     """Update all kubeconfigs of this host. Raises Refusal, OSError."""
-    # parts that must survive the loss of any master use this host's forwarder
+    # The agent and the proxy connect through this host's forwarder, so that they survive the loss of any master.
     for role in ("agent", "proxy"):
         write_role(config, role, forwarder_lines(config))
     if not config.master:
@@ -20,10 +20,7 @@ def write_all(config: Config) -> None:
     write_role(config, "controllers", f"server: {config.server_url}")
     write_admin(config)
     if config.kubeconfig:
-        elsewhere = config.control_plane_endpoint
-        write_embedded(
-            config, Path(config.kubeconfig), f"server: {f'https://{elsewhere}' if elsewhere else config.server_url}"
-        )
+        write_embedded(config, Path(config.kubeconfig), f"server: {config.external_url}")
 
 
 def write_admin(config: Config) -> None:
@@ -55,11 +52,11 @@ def write_embedded(config: Config, path: Path, server: str) -> None:
         return base64.b64encode((config.paths.pki / name).read_bytes()).decode()
 
     authority = f"certificate-authority-data: {embedded('ca.crt')}"
-    own = f"client-certificate-data: {embedded('admin.crt')}\n    client-key-data: {embedded('admin.key')}"
-    write_text(path, render(server, authority, "kubernetes-admin", own))
+    credentials = f"client-certificate-data: {embedded('admin.crt')}\n    client-key-data: {embedded('admin.key')}"
+    write_text(path, render(server, authority, "kubernetes-admin", credentials))
 
 
-def render(server: str, authority: str, user: str, own: str) -> bytes:
+def render(server: str, authority: str, user: str, credentials: str) -> bytes:
     return f"""apiVersion: v1
 kind: Config
 clusters:
@@ -70,7 +67,7 @@ clusters:
 users:
 - name: {user}
   user:
-    {own}
+    {credentials}
 contexts:
 - name: knarr
   context:

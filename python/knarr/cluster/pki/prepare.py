@@ -45,14 +45,14 @@ def prepare(config: Config) -> None:
     paths = config.paths
     existed = paths.data_dir.exists()
     make_data_dir(paths)
-    fresh = not any(paths.data_dir.iterdir())
+    was_empty = not any(paths.data_dir.iterdir())
     try:
         with lock_directory(paths.data_dir):
             forget_previous_address(config)
             run_in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
             config.save()
     except BaseException as cause:  # This includes KeyboardInterrupt.
-        if fresh:
+        if was_empty:
             remove_partial_cluster(paths, existed)
         if isinstance(cause, OSError):
             raise os_error_refusal(cause, paths.data_dir) from None
@@ -163,7 +163,7 @@ def certificates_current(config: Config) -> bool:
 
 def credential_digests(config: Config) -> dict[str, str]:
     """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
-    import hashlib  # in the child only, because it loads OpenSSL
+    import hashlib  # Imported late, so that only the child loads OpenSSL.
 
     paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in CHECKED_SUFFIXES]
     return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfig_paths(config)]}

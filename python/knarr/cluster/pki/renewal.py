@@ -22,8 +22,6 @@ from knarr.kits.crypto.certificates import LEAF_DAYS, create_signing_request, ho
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """One certificate of this host."""
-
     name: str
     expires: datetime.datetime
 
@@ -41,8 +39,7 @@ def list_certificates(config: Config) -> list[Certificate]:
 
 
 def renew(config: Config, due: bool) -> list[str]:
-    """Renew certificates; due: only those with less than a third of their lifetime left. Returns their names. Raises
-    Refusal."""
+    """Renew all certificates or, with `due`, only those that need it. Returns their names. Raises Refusal."""
     before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
     with lock_directory(config.paths.data_dir):
         if config.master:

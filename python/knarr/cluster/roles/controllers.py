@@ -30,7 +30,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
         notify.report_ready()
         key_followers.mark_loaded(config, "controllers", serial)
 
-    paths, endpoint = config.paths, config.control_plane_endpoint
+    paths = config.paths
     rotation = rotation_state.read_local(paths.pki)
     return RunConfig(
         kubeconfig=str(paths.kubeconfig("controllers")),
@@ -41,7 +41,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
         settings={
             "node_grace_seconds": config.node_monitor_grace_period,
             "signing_key": (paths.pki / "ca.key").read_text(),
-            "server_url": f"https://{endpoint}" if endpoint else config.server_url,
+            "server_url": config.external_url,
             "old_token_keys": rotation.old_token_keys if rotation else [],
         },
     )

@@ -7,17 +7,15 @@ import logging
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from knarr import _core
 from knarr.cluster import store_guard
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Group, Record
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
-
-if TYPE_CHECKING:
-    from knarr import _core
 
 RECORD_SECONDS = 1.0
 PROBE_SECONDS = 5.0
@@ -118,7 +116,7 @@ class GroupWatch:
             self._update_record(removed=True)
             self._stop_serving(store_guard.removed_error())
         elif lost := standing.get("lostEntry"):
-            # The next start then fails too, even if the other masters have forgotten.
+            # Record the lost entry, so that the next start fails too, even without the other masters' help.
             self._update_record(applied=lost)
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
             self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
@@ -150,7 +148,7 @@ class GroupWatch:
         self._stop_serving(Refusal(message, store_guard.repair_hint(config)))
 
     def _save_store_from_memory(self) -> None:
-        """Memory has the last copy of the data. Saving a snapshot makes the store write its own files again."""
+        """Rescue the data, whose last copy is in memory. Saving a snapshot makes the store rewrite its files."""
         copy = self._config.paths.run / "rescued"
         try:
             self._gateway.stop()
@@ -166,14 +164,14 @@ class GroupWatch:
 
     def _probe_masters(self) -> None:
         record = self._record
-        fellows = list(record.others(self._config.node_name).values())
+        members = list(record.others(self._config.node_name).values())
         former = [each for each in record.former if each not in record.masters.values()]
-        for peer in peers.probe(self._config, [*fellows, *former]):
+        for peer in peers.probe(self._config, [*members, *former]):
             if peer.group is None or self._stop.is_set():
                 continue
             if record.group.succeeds(peer.group):
                 self._notify_stale_master(peer.address)
-            elif peer.address in fellows:
+            elif peer.address in members:
                 self._observe_group(peer.group)
 
     def on_peer_group(self, named: Any) -> None:

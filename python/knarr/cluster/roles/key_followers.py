@@ -112,7 +112,7 @@ class ServerFollower:
             self._thread.join(STOP_SECONDS_MAX)
 
     def _try_step(self, step: Callable[[], None]) -> None:
-        """A failure is logged once, and the next attempt repeats the step."""
+        """Run a step, and log its error unless it is the same as last time. The next poll retries it."""
         try:
             step()
             self._failure = ""
@@ -126,7 +126,7 @@ class ServerFollower:
 
     def _read_document(self) -> str:
         try:
-            # any revision will do, so that the read never waits for a majority of the masters
+            # Accept any revision, so that the read never waits for a majority of the masters
             query = {"resourceVersion": "0"}
             secret = self._local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
         except NotFound:

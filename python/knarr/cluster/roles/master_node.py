@@ -6,17 +6,15 @@ The master's server does this, because NodeRestriction lets no node choose its r
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.cluster.config import Config
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.errors import StatusError
 
-if TYPE_CHECKING:
-    from knarr.apiserver.local import Local
-
 TAINT = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
-# annotation: the taint comes from the setting, not from an administrator
+# This annotation marks a taint that comes from the setting, not from an administrator.
 TAINT_ANNOTATION = "knarr.dev/control-plane-only"
 log = logging.getLogger(__name__)
 
@@ -25,8 +23,7 @@ def reconcile(local: Local, config: Config) -> bool:
     """Update this master's Node. Returns False if another attempt may soon succeed."""
     address = ("", "v1", "nodes", "", config.node_name)
     try:
-        # any revision will do, so that the read never waits for a majority of the masters
-        node = local.request("get", *address, query={"resourceVersion": "0"})
+        node = local.request("get", *address, query=ANY_REVISION)
         if patch := patch_for(node, config.control_plane_only):
             local.request("patch", *address, body=patch, content_type="application/merge-patch+json")
     except StatusError as error:

@@ -7,7 +7,7 @@ import base64
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from knarr.client.resources import SECRETS
+from knarr.client.resources import NODES, SECRETS
 from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RETIRED, SECRET, SERVICE_ACCOUNT, SIGNING
@@ -37,8 +37,8 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
                 companion.credentials.revoke(key.partition(".")[2], min(int(valid_from), 1 << 62))
         changed.set()
 
-    sink, secrets = ObjectSink(on_secret), SECRETS
-    informer = Informer(companion.client, secrets, sink, namespace=NAMESPACE, field_selector=f"metadata.name={SECRET}")
+    sink = ObjectSink(on_secret)
+    informer = Informer(companion.client, SECRETS, sink, namespace=NAMESPACE, field_selector=f"metadata.name={SECRET}")
     watching = asyncio.create_task(informer.run())
     try:
         seen = ""
@@ -63,7 +63,6 @@ def _is_reported(config: Config, companion: Companion) -> bool:
 
 
 async def _follow_document(config: Config, companion: Companion, document: str) -> None:
-    from knarr.client.resources import NODES
 
     if document == rotation_state.local_document(config.paths.pki) and _is_reported(config, companion):
         return
@@ -99,7 +98,7 @@ def _is_authentic(config: Config, document: str) -> bool:
     try:
         keyring.verify_state(config.paths.pki, document)
     except ValueError:
-        return False  # the server logs it
+        return False  # The server logs the invalid document.
     return True
 
 

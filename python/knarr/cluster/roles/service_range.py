@@ -7,14 +7,12 @@ reverts it. An unchanged value is never refused: earlier releases let a cluster 
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
-
-if TYPE_CHECKING:
-    from knarr.apiserver.local import Local
 
 ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
 
@@ -25,8 +23,7 @@ def confirm_service_cidr(local: Local, config: Config) -> bool:
     if previous is None:
         return True
     try:
-        # any revision will do, so that the read never waits for a majority of the masters
-        stored = local.request("get", *ADDRESS, query={"resourceVersion": "0"})["spec"]["cidrs"][0]
+        stored = local.request("get", *ADDRESS, query=ANY_REVISION)["spec"]["cidrs"][0]
     except StatusError as error:
         if error.code in (404, 503):
             return False

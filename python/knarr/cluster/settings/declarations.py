@@ -365,13 +365,17 @@ class Config:
 
     @property
     def paths(self) -> Paths:
-        """The paths of this cluster's files."""
         return Paths(Path(self.data_dir))
 
     @property
     def server_url(self) -> str:
         """The URL of this host's server; on a node, of the one that it joined through."""
         return f"https://{bracket_ipv6(self.node_ip)}:{self.port}" if self.master else f"https://{self.join}"
+
+    @property
+    def external_url(self) -> str:
+        """The URL for other hosts: the load balancer in front of the masters, if there is one."""
+        return f"https://{self.control_plane_endpoint}" if self.control_plane_endpoint else self.server_url
 
     @property
     def forwarder_host(self) -> str:
@@ -389,7 +393,6 @@ class Config:
 
     @property
     def admin_kubeconfig(self) -> str:
-        """The administrator's kubeconfig."""
         return self.kubeconfig or str(self.paths.admin_kubeconfig)
 
     def service_address(self, offset: int) -> str:

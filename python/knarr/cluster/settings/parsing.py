@@ -32,11 +32,13 @@ def check_node_name(name: str) -> None:
 
 
 def check_node_ip(text: str) -> None:
-    address = parse_address("--node-ip", text)
+    hint = "use one of this host's, such as 192.168.1.10"
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        raise Refusal(f"--node-ip {text!r} is not an IP address", hint) from None
     if address.is_unspecified or address.is_multicast or (address.version == 4 and address.is_reserved):
-        raise Refusal(
-            f"--node-ip {address} is not the address of a host", "use one of this host's, such as 192.168.1.10"
-        )
+        raise Refusal(f"--node-ip {address} is not the address of a host", hint)
 
 
 def check_port(port: int) -> None:
@@ -82,7 +84,7 @@ def check_schedule(text: str) -> None:
 
 
 def parse_schedule(text: str) -> Schedule:
-    """The schedule is in the host's time zone. Raises ValueError."""
+    """Parse a cron schedule in the host's time zone. Raises ValueError."""
     from knarr.controllers.workloads._cronjob.schedule import Schedule
 
     if "TZ=" in text:
@@ -101,19 +103,16 @@ def check_recipients(recipients: Iterable[str]) -> None:
 
 
 def check_store_quota(text: str) -> None:
-    if not is_quantity(text, least=SIZE_BYTES_MIN):
-        raise Refusal(
-            f"--store-quota {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
-            "use one such as 512Mi or 2Gi",
-        )
+    _check_size("--store-quota", text, "use one such as 512Mi or 2Gi")
 
 
 def check_log_size(text: str) -> None:
+    _check_size("--logs-max-size", text, "use one such as 500Mi or 2Gi")
+
+
+def _check_size(flag: str, text: str, hint: str) -> None:
     if not is_quantity(text, least=SIZE_BYTES_MIN):
-        raise Refusal(
-            f"--logs-max-size {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
-            "use one such as 500Mi or 2Gi",
-        )
+        raise Refusal(f"{flag} {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi", hint)
 
 
 def parse_log_age(text: str) -> int:
@@ -157,13 +156,6 @@ def check_endpoint(text: str) -> None:
     host, _, port = text.rpartition(":")
     if not DNS_1123_SUBDOMAIN.fullmatch(host.lower()) or not port.isdigit() or not 1 <= int(port) <= 65535:
         raise Refusal(f"--control-plane-endpoint {text!r} is not HOST:PORT", "use one such as api.example.com:6443")
-
-
-def parse_address(flag: str, text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    try:
-        return ipaddress.ip_address(text)
-    except ValueError:
-        raise Refusal(f"{flag} {text!r} is not an IP address", "use one of this host's, such as 192.168.1.10") from None
 
 
 def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:

@@ -33,9 +33,9 @@ def parse_labels(given: Iterable[str]) -> dict[str, str]:
         if not equals or qualified_name(key) or label_value(value):
             raise Refusal(f"--labels {text!r} is not a label", "use KEY=VALUE, such as disk=ssd")
         domain = key.rpartition("/")[0]
-        theirs = any(domain == each or domain.endswith(f".{each}") for each in ("kubernetes.io", "k8s.io"))
-        own = any(domain == each or domain.endswith(f".{each}") for each in OWN_DOMAINS)
-        if theirs and not own and key not in OWN_LABELS:
+        is_reserved = any(domain == each or domain.endswith(f".{each}") for each in ("kubernetes.io", "k8s.io"))
+        is_allowed = any(domain == each or domain.endswith(f".{each}") for each in OWN_DOMAINS)
+        if is_reserved and not is_allowed and key not in OWN_LABELS:
             raise Refusal(
                 f"--labels {text}: nodes may not set this label themselves", "set it with `kubectl label node`"
             )

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
-from knarr.cluster.settings.setting import describe_value
+from knarr.cluster.settings.setting import describe_value, flag_of
 
 READERS: Final = {
     "authentication_config": "knarr.cluster.settings.authentication:read_file",
@@ -94,14 +94,10 @@ def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any],
             raise Refusal(f"the cluster sets {key}, which this version of knarr lacks", "upgrade this host first")
         field = known[key].field
         if key in own:
-            has = (
-                "is not set"
-                if key not in cluster
-                else "differs"
-                if field in READERS
-                else f"is {describe_value(cluster[key])}"
-            )
-            raise Refusal(f"--{key} {has} in this cluster", "leave it out: a master inherits this setting")
+            difference = "is not set"
+            if key in cluster:
+                difference = "differs" if field in READERS else f"is {describe_value(cluster[key])}"
+            raise Refusal(f"--{key} {difference} in this cluster", "leave it out: a master inherits this setting")
         values[field] = cluster[key]
         if field in READERS:
             values[field] = f"pki/{key}.json"
@@ -120,5 +116,5 @@ def _read(field: str, path: str) -> str:
     try:
         content: str = getattr(importlib.import_module(module), function)(path)
     except ValueError as error:
-        raise Refusal(str(error), f"correct the file of --{field.replace('_', '-')}") from None
+        raise Refusal(str(error), f"correct the file of {flag_of(field)}") from None
     return content

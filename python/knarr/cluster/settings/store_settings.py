@@ -9,11 +9,13 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.setting import flag_of
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
@@ -42,7 +44,7 @@ def check(config: Config) -> None:
     if not config.store:
         for name in FILES:
             if getattr(config, name) is not None:
-                raise Refusal(f"--{name.replace('_', '-')} needs --store", "name the etcd: --store etcd://HOST:PORT")
+                raise Refusal(f"{flag_of(name)} needs --store", "name the etcd: --store etcd://HOST:PORT")
         return
     found = [MEMBER.fullmatch(each) for each in etcd_members(config)]
     if not config.store.startswith(SCHEME) or not all(each and 0 < int(each[3]) < 65536 for each in found):
@@ -89,17 +91,17 @@ def check_etcd(config: Config) -> None:
         return
 
     # A new cluster has no id yet, so it owns no data in etcd.
-    asked = etcd_connection_settings(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
+    connection = etcd_connection_settings(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
 
-    def ask() -> None:
+    def check_connection() -> None:
         from knarr import _core
 
         try:
-            _core.Store.check(asked)
+            _core.Store.check(connection)
         except OSError as cause:
             raise Refusal(str(cause), HINT) from None
 
-    run_in_child(ask, "etcd could not be checked")
+    run_in_child(check_connection, "etcd could not be checked")
 
 
 HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"
@@ -109,11 +111,6 @@ def settings_for_joining(config: Config) -> dict[str, Any]:
     """The etcd settings and file contents that a joining master inherits. Raises OSError."""
     if not config.store:
         return {}
-    files = {}
-    for name in FILES:
-        path = getattr(config, name)
-        if path is not None:
-            with open(path) as file:
-                files[name] = file.read()
+    files = {name: Path(path).read_text() for name in FILES if (path := getattr(config, name)) is not None}
     settings = {name: getattr(config, name) for name in ("store", "store_prefix", "store_cluster")}
     return {"settings": settings, "files": files}

@@ -30,9 +30,7 @@ def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, 
 
     def probe(master: dict[str, str]) -> dict[str, str]:
         is_own = config.master and master["name"] == config.node_name
-        return master | {
-            "problem": "" if is_own else admin_client.probe_master(config, master["address"], "/readyz")[1]
-        }
+        return master | {"problem": "" if is_own else admin_client.probe(config, "/readyz", master["address"])[1]}
 
     with ThreadPoolExecutor(len(listed) or 1) as pool:
         return list(pool.map(probe, listed))

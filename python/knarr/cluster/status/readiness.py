@@ -69,8 +69,8 @@ def _check_access(config: Config) -> None:
     recover when the clock is set."""
     if not (why := why_unavailable(config, "/readyz")):
         return
-    from knarr.cluster.pki import credentials  # most starts need no cryptography
-    from knarr.cluster.status import master_status  # most starts need no cryptography
+    from knarr.cluster.pki import credentials  # Imported late, because most starts need no cryptography.
+    from knarr.cluster.status import master_status
 
     if problem := master_status.clock_problem(config) or credentials.certificate_problem(config):
         raise problem

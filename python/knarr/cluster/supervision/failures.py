@@ -24,14 +24,14 @@ BACKTRACE = re.compile(r"note: .*RUST_BACKTRACE|stack backtrace:|skipping backtr
 def saved_refusals(config: Config) -> dict[str, Refusal]:
     """The refusals by role name or UP; none if the file is damaged."""
     try:
-        entries = json.loads(_refusals_path(config).read_bytes())
+        entries = json.loads(config.paths.refusals.read_bytes())
         return {name: Refusal(str(message), str(hint)) for name, (message, hint) in entries.items()}
     except (OSError, ValueError, TypeError, AttributeError):
         return {}
 
 
 def save_refusal(config: Config, name: str, refusal: Refusal) -> None:
-    """Save the refusal of a role or of UP. That of UP replaces all earlier ones."""
+    """Save the refusal of a role or of UP. A refusal of UP replaces all earlier entries."""
     _write(config, ({} if name == UP else saved_refusals(config)) | {name: refusal})
 
 
@@ -53,14 +53,10 @@ def last_log_line(log: Path) -> str:
     return next((line.strip() for line in reversed(lines) if not BACKTRACE.match(line)), "its log is empty")
 
 
-def _refusals_path(config: Config) -> Path:
-    return config.paths.run / "refusals.json"
-
-
 def _write(config: Config, refusals: dict[str, Refusal]) -> None:
     with suppress(OSError):
         if refusals:
             entries = {name: [each.message, each.hint] for name, each in refusals.items()}
-            write_private(_refusals_path(config), json.dumps(entries).encode())
+            write_private(config.paths.refusals, json.dumps(entries).encode())
         else:
-            _refusals_path(config).unlink(missing_ok=True)
+            config.paths.refusals.unlink(missing_ok=True)

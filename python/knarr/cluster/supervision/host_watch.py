@@ -14,7 +14,7 @@ from knarr.cluster.pki.prepare import forget_previous_address, lock_directory
 from knarr.cluster.settings.validation import validate
 
 POLL_SECONDS = 2.0
-# how long a new address must last; a link that comes back with its old one changes nothing
+# A new address must last this long, so that a brief outage of a link does not move the host.
 ADDRESS_STABLE_SECONDS = 10.0
 JUMP_SECONDS_MIN = 60.0  # Tokens and certificates tolerate smaller jumps.
 

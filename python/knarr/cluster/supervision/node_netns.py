@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 from knarr.agent import AgentConfig, node_id, remove_leftovers
@@ -75,21 +75,14 @@ def find(config: Config) -> int | None:
     return None
 
 
-@contextmanager
-def enter(descriptor: int | None) -> Iterator[None]:
-    """Runs in the node's network namespace, or in an empty one if that is gone. The plugins that delete a pod's network
-    need one, and must not see the rules of others."""
-    if descriptor is None:
-        with netns.empty():
-            yield
-        return
-    with netns.entered(descriptor):
-        yield
+def enter(descriptor: int | None) -> AbstractContextManager[None]:
+    """Enter the node's network namespace, or an empty one if it is gone. CNI plugins need a namespace to delete a pod's
+    network, and must not see another node's rules."""
+    return netns.empty() if descriptor is None else netns.entered(descriptor)
 
 
 def lost_node(directory: str) -> str:
-    """The id of the node in this network namespace whose data was in that directory and is gone; "" if there is
-    none."""
+    """The id of this network namespace's node, if its data was in `directory` and has been deleted; otherwise ""."""
     mark = claim.read_mark()
     named = mark is not None and claim.OwnerMark(mark.node, directory).text() == mark.text()
     return mark.node if mark is not None and named and not holds_cluster(directory) else ""

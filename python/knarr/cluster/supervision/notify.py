@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import suppress
 from typing import Any
 
 from knarr.cluster.refusal import Refusal
@@ -47,8 +48,6 @@ def send(message: dict[str, Any]) -> None:
     descriptor = os.environ.pop(FD_VARIABLE, None)
     if descriptor is None:
         return
-    try:
+    with suppress(OSError):  # If the supervisor is gone, this role continues without it.
         os.write(int(descriptor), json.dumps(message).encode() + b"\n")
         os.close(int(descriptor))
-    except OSError:
-        return  # the supervisor is gone; this role continues without it

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.system.paths import socket_dir
 from knarr.kits.system.process import Process, find_by_arguments
@@ -32,8 +33,8 @@ def read_state(config: Config) -> dict[str, Any]:
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
         return {}
     roles = state.get("roles") if isinstance(state, dict) else None
-    fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
-    return state if fits else {}
+    is_valid = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
+    return state if is_valid else {}
 
 
 def supervisor_of(config: Config) -> Process | None:
@@ -74,7 +75,7 @@ def find_by_command_line(role: str, directory: str) -> list[Process]:
         except OSError:
             continue
         process = Process.of(int(entry))
-        # python knarr ROLE, python -m knarr ROLE
+        # Match both `python knarr ROLE` and `python -m knarr ROLE`.
         ours = (
             os.path.basename(words[0]).startswith(b"python")
             and os.fsencode(role) in words[2:4]
@@ -107,3 +108,7 @@ def try_lock(config: Config) -> int | None:
         os.close(descriptor)
         return None
     return descriptor
+
+
+def already_running_error(config: Config, hint: str = "check `knarr status`, or stop it with `knarr down`") -> Refusal:
+    return Refusal(f"a cluster already runs in {config.data_dir}", hint)

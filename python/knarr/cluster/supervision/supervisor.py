@@ -34,6 +34,7 @@ from knarr.cluster.supervision import failures, host_watch, log_level, notify, s
 from knarr.cluster.supervision.failures import last_log_line
 from knarr.cluster.supervision.processes import (
     STOP_SECONDS_MAX,
+    already_running_error,
     command,
     containerd_and_shims,
     containerd_dir,
@@ -50,7 +51,7 @@ STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
 SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
-START_TRIES_MAX = 3  # For a role that has never served. More attempts would only keep the caller waiting.
+START_TRIES_MAX = 3  # The attempts at a role's first start. More would only keep the caller waiting.
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
 RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
 RENEWAL_RETRY_SECONDS = 60.0
@@ -91,9 +92,9 @@ class Supervisor:
         self.on_ready = on_ready
         self.announced = False
         self.lock: int | None = None
-        self.wake: tuple[int, int] | None = None
+        self.signal_pipe: tuple[int, int] | None = None
         self.renewal: subprocess.Popen[bytes] | None = None
-        self.renewal_at = time.monotonic() + RENEWAL_SECONDS
+        self.renewal_at = time.monotonic() + RENEWAL_SECONDS  # The next check's time, or the running check's deadline.
         self.renewal_failures = 0
         self.renews_when_ready = not config.master  # a master checks its certificates before it starts
         self.clock_watch, self.address_watch = host_watch.ClockWatch(), host_watch.AddressWatch()
@@ -120,15 +121,12 @@ class Supervisor:
         """Allow only one supervisor per data directory."""
         self.lock = try_lock(self.config)
         if self.lock is None:
-            raise Refusal(
-                f"a cluster already runs in {self.config.data_dir}",
-                "check `knarr status`, or stop it with `knarr down`",
-            )
+            raise already_running_error(self.config)
         self.config.paths.logs.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def watch_signals(self) -> None:
         reader, writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        self.wake = (reader, writer)
+        self.signal_pipe = (reader, writer)
         signal.set_wakeup_fd(writer)
 
         def stop(_number: int, _frame: object) -> None:
@@ -161,10 +159,9 @@ class Supervisor:
             role.process, role.ready = process, True
             role.version = entry.get("version", "")
             failures.forget_refusal(self.config, name)
-            role.restarts = int(state["roles"][name].get("restarts", 0))
+            role.restarts = int(entry.get("restarts", 0))
             role.started_at = time.monotonic()
-        # `knarr status` and `knarr down` find this supervisor in the file; if all roles were adopted, nothing else
-        # would write it
+        # Save the state even if all roles were adopted, so that `knarr status` and `knarr down` find this supervisor.
         self.save_state()
 
     def protect_containers(self, unit: systemd.Unit) -> None:
@@ -219,7 +216,7 @@ class Supervisor:
         for role in self.roles.values():
             role.backoff = BACKOFF_SECONDS_MIN
             if not self.stopping:
-                self.start_again(role)
+                self.restart_role(role)
 
     def adopt_new_address(self) -> bool:
         """Move to the host's new address, if it has one. Returns whether the settings changed."""
@@ -270,7 +267,7 @@ class Supervisor:
     def begin_deadline(self, role: Role) -> None:
         role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
 
-    def start_again(self, role: Role) -> None:
+    def restart_role(self, role: Role) -> None:
         """Start a role that has ended; retry later if the machine lacks resources now."""
         role.restart_at = 0.0
         try:
@@ -290,12 +287,12 @@ class Supervisor:
                 if descriptor is not None:
                     watched[descriptor] = role
                     poll.register(descriptor, select.POLLIN)
-        if self.wake:
-            poll.register(self.wake[0], select.POLLIN)
+        if self.signal_pipe:
+            poll.register(self.signal_pipe[0], select.POLLIN)
         events = poll.poll(self.poll_timeout_ms())
         log_format.set_python_level(log_level.read(self.config))
         for descriptor, _ in events:
-            if self.wake and descriptor == self.wake[0]:
+            if self.signal_pipe and descriptor == self.signal_pipe[0]:
                 os.read(descriptor, 512)
                 continue
             role = watched[descriptor]
@@ -309,7 +306,7 @@ class Supervisor:
         now = time.monotonic()
         for role in self.roles.values():
             if role.process is None and role.restart_at and role.restart_at <= now and not self.stopping:
-                self.start_again(role)
+                self.restart_role(role)
             self.check_progress(role)
         for name in ("supervisor", *self.roles):
             rotate_if_large(self.config.paths.log(name))
@@ -333,8 +330,7 @@ class Supervisor:
         self.begin_deadline(role)
 
     def renew(self) -> None:
-        """From time to time, let a child process check whether certificates are due, so that this process need not load
-        the libraries for it. renewal_at is the time of the next check or, while one runs, its deadline."""
+        """Renew due certificates periodically. A child does it, so that this process need not load the libraries."""
         now = time.monotonic()
         if self.renewal is not None:
             if self.renewal.poll() is None and now < self.renewal_at:
@@ -414,7 +410,7 @@ class Supervisor:
             raise refusal
 
     def handle_exit(self, role: Role) -> None:
-        """A role has ended by itself: restart it, with a delay that grows if this happens often."""
+        """Schedule the restart of a role that has exited, with exponential back-off."""
         self.read_report(role)
         has_crashed = not role.ready and not role.refused
         self.reap(role)
