@@ -436,3 +436,19 @@ def test_a_node_whose_clock_is_set_back_stays_ready(set_back: int) -> None:
             plan = w.plan("node-lifecycle", "/a")
             assert not plan.writes, second
             due = second + (plan.requeue_after or 0)
+
+
+def test_a_node_is_avoided_while_a_namespace_is_beyond_its_share_of_the_disk() -> None:
+    nodes = Nodes({"a": "z"})
+
+    def taints_with(reason: str) -> list[tuple[str, str]]:
+        conditions = [
+            {"type": "Ready", "status": "True"},
+            {"type": "DiskPressure", "status": "False", "reason": reason},
+        ]
+        nodes.world.put(NODES, nodes.world.objects[NODES, "", "a"] | {"status": {"conditions": conditions}})
+        nodes.world.settle()
+        return [(each["key"], each["effect"]) for each in nodes.world.of(NODES)[0].get("spec", {}).get("taints") or ()]
+
+    assert taints_with("NamespaceBeyondShare") == [("knarr.dev/disk-low", "PreferNoSchedule")]
+    assert taints_with("KubeletHasNoDiskPressure") == []

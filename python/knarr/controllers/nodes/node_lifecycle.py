@@ -6,6 +6,7 @@
     Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute when its zone may (_zones.py)
     Ready Unknown -> the same with node.kubernetes.io/unreachable
     pressures, network, unschedulable -> their NoSchedule taints
+    a namespace beyond its share of the node's disk -> taint knarr.dev/disk-low PreferNoSchedule
     labels kubernetes.io/os and /arch -> copied to their beta names
 
 A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
@@ -49,7 +50,8 @@ _BY_CONDITION: Final = {
 }
 _UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
 _EVICTION_TAINTS: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
-_MANAGED_TAINTS: Final = _EVICTION_TAINTS | {
+_DISK_LOW_TAINT: Final = ("knarr.dev/disk-low", "PreferNoSchedule")
+_MANAGED_TAINTS: Final = {*_EVICTION_TAINTS, _DISK_LOW_TAINT} | {
     (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values())
 }
 
@@ -260,6 +262,8 @@ def _desired_taints(node: Node, now: datetime, *, evict: bool) -> list[Object] |
         found = condition(node.conditions, kind)
         if found is not None and found.get("status") == "True":
             add_taint(key, "NoSchedule")
+    if (condition(node.conditions, "DiskPressure") or {}).get("reason") == "NamespaceBeyondShare":
+        add_taint(*_DISK_LOW_TAINT)
     if node.unschedulable:
         add_taint(_UNSCHEDULABLE, "NoSchedule")
     before = node.taints or []
