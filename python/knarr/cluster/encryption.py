@@ -94,7 +94,7 @@ def await_finished(config: Config, say: Say) -> Status:
             raise Refusal(refusal.message, BACKGROUND_HINT) from None
         if found["finished"]:
             return ""
-        cause, refusal_due = remaining_work(found), blocking_problem(found)
+        cause, refusal_due = remaining_work(found), blocking_problem(config, found)
         deadline.progress(cause)
         grace.progress((cause, refusal_due and refusal_due.message))
         # Masters that are neither down nor failing still make progress.
@@ -118,7 +118,7 @@ def remaining_work(found: Status) -> str:
     return "; ".join(pending) or "the leader has not confirmed it"
 
 
-def blocking_problem(found: Status) -> Refusal | None:
+def blocking_problem(config: Config, found: Status) -> Refusal | None:
     """The problem that an administrator must solve before the change can finish, if any."""
     for each in found["masters"]:
         if each["down"]:

@@ -21,6 +21,7 @@ GRACE_SECONDS_MIN = 12
 AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
 SIZE_BYTES_MIN = 16 << 20  # The smallest store quota, and the smallest log store.
 NEVER = "none"  # This schedule makes no backups.
+_ADDRESS_HINT = "use one of this host's, such as 192.168.1.10"
 
 
 def check_node_name(name: str) -> None:
@@ -32,13 +33,9 @@ def check_node_name(name: str) -> None:
 
 
 def check_node_ip(text: str) -> None:
-    hint = "use one of this host's, such as 192.168.1.10"
-    try:
-        address = ipaddress.ip_address(text)
-    except ValueError:
-        raise Refusal(f"--node-ip {text!r} is not an IP address", hint) from None
+    address = parse_address("--node-ip", text)
     if address.is_unspecified or address.is_multicast or (address.version == 4 and address.is_reserved):
-        raise Refusal(f"--node-ip {address} is not the address of a host", hint)
+        raise Refusal(f"--node-ip {address} is not the address of a host", _ADDRESS_HINT)
 
 
 def check_port(port: int) -> None:
@@ -156,6 +153,13 @@ def check_endpoint(text: str) -> None:
     host, _, port = text.rpartition(":")
     if not DNS_1123_SUBDOMAIN.fullmatch(host.lower()) or not port.isdigit() or not 1 <= int(port) <= 65535:
         raise Refusal(f"--control-plane-endpoint {text!r} is not HOST:PORT", "use one such as api.example.com:6443")
+
+
+def parse_address(flag: str, text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    try:
+        return ipaddress.ip_address(text)
+    except ValueError:
+        raise Refusal(f"{flag} {text!r} is not an IP address", _ADDRESS_HINT) from None
 
 
 def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
