@@ -88,6 +88,7 @@ class Agent:
         if config.real:  # Hollow containers write no logs and use no resources.
             supervise("log-rotation", parts.log_files.run_rotation)
             supervise("eviction", parts.keeper.run)
+            supervise("disk-shares", parts.disk_monitor.run)
         if config.host_paths and kubelet_directories.is_owner(config):
             supervise("log-links", parts.log_files.run_links)
         supervise("node-watch", parts.watch_node)

@@ -30,9 +30,12 @@ from .images.registries import Registries
 from .local_volumes import LocalVolumes
 from .log_store.collector import LogCollector
 from .log_store.search import LogSearches
+from .node.disk_accounting import DiskAccounting
+from .node.disk_monitor import DiskMonitor
+from .node.disk_shares import DiskShares
 from .node.housekeeping import Housekeeper
 from .node.log_files import LogFiles
-from .node.machine import check_reserved, unreserved_resources
+from .node.machine import check_reserved, eviction_thresholds, unreserved_resources
 from .node.orphans import OrphanRemover
 from .node.pod_cidrs import PodCidrs
 from .node.pressure import Pressures, check_admission
@@ -86,6 +89,7 @@ class Parts:
     tokens: TokenCache
     qos: QosGroups | None
     keeper: Housekeeper
+    disk_monitor: DiskMonitor
     pod_cidrs: PodCidrs
     network: Networking | None
     csi: CsiManager
@@ -110,12 +114,14 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     closing((tasks := TaskSet("agent")).close)
     recorder, used_ports = NodeRecorder(client, name), UsedPorts((config.port, *config.cluster_ports))
     started_runtime: asyncio.Future[Runtime] = asyncio.Future()
+    disk_shares = DiskShares(has_reserve=config.eviction_hard is None)
     node = NodeStatus(
         client,
         config,
         lambda: pod_cidrs.configured,
         runtime=started_runtime,
         pressures=lambda: pressures.now,
+        beyond_disk_share=lambda: disk_shares.namespaces,
         used_ports=lambda: used_ports.annotation(table.host_ports()) if config.real else "",
     )
     check_reserved(node.machine, config)
@@ -170,6 +176,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         allocatable=node.allocatable,
         pleg=pleg,
         check_resize=lambda uid, pod: check_resize(pod, node.node, table.demands_except(uid)),
+        check_disk_share=disk_shares.reason_to_wait,
         running_pods=table.running_pods,
         secure_pod=None if network is None else network.secure_pod,
         local_volumes=volumes,
@@ -179,13 +186,24 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         pools=pools,
     )
     admit_handlers: list[admission.Handler] = [
-        lambda request: check_admission(request.pod, pressures.now),
+        lambda request: check_admission(request.pod, pressures.now, disk_shares.is_freeing_space(request.pod)),
         *admission.FIT_HANDLERS,
         partial(admission.check_sysctls, allowed_unsafe=config.allowed_unsafe_sysctls),
     ]
     pods = PodManager(config, shared, table, node, admit_handlers, orphans, tasks, pods_changed.set)
+    disk, workers = DiskAccounting(config.data_dir, runtime, facts, volumes, cgroups), table.all_workers
     keeper = Housekeeper(
-        config, runtime, table.all_workers, facts, recorder, cgroups, volumes, node, pressures, pods.remove_dead
+        config, runtime, workers, facts, recorder, cgroups, disk, disk_shares, node, pressures, pods.remove_dead
+    )
+    disk_monitor = DiskMonitor(
+        shares=disk_shares,
+        disk=disk,
+        thresholds=eviction_thresholds(config),
+        runtime=runtime,
+        workers=workers,
+        recorder=recorder,
+        remove_garbage=keeper.remove_garbage,
+        namespaces_changed=node.request_update,
     )
 
     handlers = Handlers(
@@ -224,6 +242,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         tokens=shared.tokens,
         qos=qos,
         keeper=keeper,
+        disk_monitor=disk_monitor,
         pod_cidrs=pod_cidrs,
         network=network,
         csi=csi,

@@ -4,14 +4,16 @@ reports to be small and full."""
 from __future__ import annotations
 
 import os
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
+from knarr.agent.node.disk_shares import CLEANUP_ANNOTATION, DiskShares
 from knarr.agent.node.pressure import CRITICAL_PRIORITY, Observation
 from knarr.agent.runtime import Image
 
 from tests.cluster.agent.node import NODE, TestNode
+from tests.support.polling import until
 
 KIB = 1 << 10
 
@@ -19,7 +21,8 @@ KIB = 1 << 10
 @pytest.fixture
 async def node(tmp_path, monkeypatch, request):
     monkeypatch.setattr(
-        "knarr.agent.node.housekeeping.measure_filesystem", lambda _: (Observation(0, 4000 * KIB), Observation(0, 200))
+        "knarr.agent.node.disk_accounting.measure_filesystem",
+        lambda _: (Observation(0, 4000 * KIB), Observation(0, 200)),
     )
     monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 120)
     signal = getattr(request, "param", "nodefs.available")
@@ -112,3 +115,166 @@ async def test_empty_files_count_when_inodes_are_short(node) -> None:
 async def test_neighbours_do_not_pay_for_a_critical_pod(node) -> None:
     await start(node, "critical", 1000, CRITICAL_PRIORITY)
     assert await evicted(node) == []
+
+
+class SmallDisk:
+    """A node with the default thresholds, on a disk of 4,000 KiB and 1,000 inodes whose free part the test sets."""
+
+    def __init__(self, node):
+        self.node, self.free_percent, self.free_inodes, self.now = node, 50, 500, 0.0
+
+    def measure(self, _):
+        return Observation(self.free_percent * 40 * KIB, 4000 * KIB), Observation(self.free_inodes, 1000)
+
+    def write(self, namespace, size_kib, claim="1Ki"):
+        """Append to a file in the namespace's volume, and return the file."""
+        volumes = LocalVolumes(self.node.config.data_dir)
+        record = Record(claim=f"{namespace}/data", size=claim)
+        file = volumes.open(volumes.default / f"pvc-{namespace}", record, False) / "file"
+        with file.open("ab") as opened:
+            opened.write(os.urandom(size_kib * KIB))
+        return file
+
+    async def check(self, free_percent):
+        """Run a round 30 s after the last one. Returns the namespaces of all evicted pods."""
+        self.free_percent, self.now = free_percent, self.now + 30
+        await self.node.agent.disk_monitor.check(self.now)
+        return await evicted(self.node)
+
+    @property
+    def has_pressure(self):
+        return "DiskPressure" in self.node.agent.keeper.pressures.now
+
+    async def new_pod(self, namespace, name="new", annotations=None):
+        """Create a pod, and return "Running" or why it does not run."""
+        spec = {"nodeName": NODE, "containers": [{"name": "c", "image": "i"}]}
+        metadata = {"name": name, "annotations": annotations or {}}
+        self.node.api.put("pods", {"metadata": metadata, "spec": spec, "status": {"phase": "Pending"}}, namespace)
+        await self.node.api.until(lambda: self.state(namespace, name) != "Pending")
+        return self.state(namespace, name)
+
+    def state(self, namespace, name="new"):
+        status = self.node.api.get("pods", name, namespace)["status"]
+        return status.get("message") or status["phase"]
+
+    def mount_volume(self, pod_name):
+        [worker] = (each for each in self.node.agent.workers.values() if each.name == pod_name)
+        worker.writable_claims = lambda: {"data"}
+
+
+@pytest.fixture
+async def disk(tmp_path, monkeypatch, request):
+    monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 120)
+    monkeypatch.setattr("knarr.agent.pods.worker.SHARE_RETRY_SECONDS", 0.05)
+    async with TestNode(tmp_path, "hollow", eviction_hard=getattr(request, "param", None)) as node:
+        made = SmallDisk(node)
+        monkeypatch.setattr("knarr.agent.node.disk_accounting.measure_filesystem", made.measure)
+        await start(node, "modest", 250)
+        await made.check(50)
+        yield made
+
+
+@pytest.mark.parametrize("claim", ["1Ki", "1Ti"])
+async def test_only_the_namespace_that_filled_the_disk_waits_until_there_is_room(disk, claim):
+    disk.write("db", 1500, claim)
+    assert await disk.check(16) == [] and await disk.new_pod("db", "early") == "Running"
+    assert await disk.check(8) == await disk.check(8) == [] and not disk.has_pressure
+    assert await disk.new_pod("other") == "Running"
+    assert "To free space, delete claims or files" in await disk.new_pod("db")
+    await disk.node.api.until(lambda: disk.node.condition("DiskPressure")[1].endswith("share: db"))
+    await disk.check(30)
+    await disk.node.api.until(lambda: disk.state("db") == "Running")
+
+
+@pytest.mark.parametrize("priority", [0, CRITICAL_PRIORITY])
+async def test_only_the_pod_that_keeps_writing_is_evicted(disk, priority):
+    await start(disk.node, "db", 0, priority)
+    await start(disk.node, "db", 0)
+    disk.mount_volume("db/p1")
+    disk.write("db", 1500)
+    assert await disk.check(14) == []
+    file = disk.write("db", 80)
+    assert await disk.check(12) == ["db"] and file.stat().st_size == 1580 * KIB
+    await disk.node.api.until(lambda: "low on resource" in disk.state("db", "p1"))
+
+
+@pytest.mark.parametrize(
+    ("namespace", "priority", "victims"),
+    [("a", 0, ["a"]), ("a", CRITICAL_PRIORITY, ["a"]), ("kube-system", CRITICAL_PRIORITY, [])],
+)
+async def test_ephemeral_data_beyond_the_share_is_freed(disk, namespace, priority, victims):
+    await start(disk.node, namespace, 1000, priority)
+    assert await disk.check(8) == victims
+
+
+async def test_the_writable_layer_of_an_evicted_pod_is_removed(disk):
+    await start(disk.node, "a", 1000)
+    await disk.check(8)
+    await disk.node.api.until(lambda: "low on resource" in disk.state("a", "p1"))
+    await disk.check(8)
+    assert [container.image for container in await disk.node.agent.runtime.containers()] == ["modest"]
+
+
+async def test_a_new_agent_evicts_no_idle_pod_and_starts_no_waiting_pod(disk):
+    await start(disk.node, "a", 1000, CRITICAL_PRIORITY)
+    shares = disk.node.agent.disk_monitor.shares
+    shares.is_measured = False
+    assert await disk.check(8) == await disk.check(7) == []
+    message = await disk.new_pod("a")
+    assert DiskShares(has_reserve=True).reason_to_wait(disk.node.api.get("pods", "new", "a")) == message
+
+
+@pytest.mark.parametrize("free_percent", [10, 2])
+async def test_a_cleanup_pod_may_run_but_not_write(disk, free_percent):
+    disk.write("db", 1500)
+    await disk.check(free_percent)
+    assert await disk.new_pod("db", "rm", {CLEANUP_ANNOTATION: "true"}) == "Running"
+    disk.mount_volume("db/rm")
+    assert "db" not in await disk.check(free_percent - 1)
+    disk.write("db", 80)
+    assert "db" in await disk.check(free_percent - 2)
+    assert "five minutes" in await disk.new_pod("db", "again", {CLEANUP_ANNOTATION: "true"})
+
+
+@pytest.mark.parametrize(
+    ("disk", "volume_kib", "free_percent"),
+    [(None, 1500, 2), (None, 0, 14), ({"nodefs.available": "10%"}, 1500, 9)],
+    ids=["full", "filled by the host", "the admin's threshold"],
+    indirect=["disk"],
+)
+async def test_the_node_still_reports_disk_pressure(disk, volume_kib, free_percent):
+    disk.write("db", volume_kib)
+    for _ in range(2):
+        await disk.check(free_percent)
+    assert disk.has_pressure
+
+
+async def test_inodes_have_a_share(disk):
+    directory = disk.write("db", 0).parent
+    for number in range(120):
+        (directory / str(number)).touch()
+    disk.free_inodes = 30
+    assert await disk.check(50) == [] and not disk.has_pressure
+    assert "share" in await disk.new_pod("db")
+
+
+@pytest.mark.parametrize("free_percent", [50, 8, 1])
+async def test_an_idle_disk_is_not_scanned_again(disk, free_percent):
+    disk.write("db", 1500)
+    if await disk.check(free_percent):
+        await until(lambda: all(worker.is_settled for worker in disk.node.agent.workers.values()))
+    await disk.check(free_percent)
+    disk.node.agent.disk_monitor.disk.namespace_usage = scan = AsyncMock()
+    await disk.check(free_percent)
+    scan.assert_not_called()
+
+
+async def test_memory_is_reclaimed_from_a_hog_with_small_pods_of_high_priority(tmp_path):
+    async with TestNode(tmp_path, "hollow", eviction_hard={"memory.available": "100%"}) as node:
+        for namespace in ("other", "hog", "hog", "hog"):
+            await start(node, namespace, 0, priority=10 * (namespace == "hog"))
+        percents = zip(await node.agent.runtime.containers(), (8, 0, 7, 6), strict=True)
+        stats = [Mock(id=each.id, working_set=node.agent.node.machine.memory * n // 100) for each, n in percents]
+        node.agent.runtime.stats = AsyncMock(return_value=stats)
+        assert await evicted(node) == ["hog"]
+        await node.api.until(lambda: node.api.get("pods", "p2", "hog")["status"]["phase"] == "Failed")

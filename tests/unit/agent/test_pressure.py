@@ -128,6 +128,14 @@ def test_an_annotation_does_not_protect_a_pod_from_eviction(annotation: str) -> 
     assert not pressure.is_critical(claiming)
 
 
+def test_a_memory_hog_goes_first_except_for_critical_pods_and_those_within_their_requests() -> None:
+    over, critical = Usage(pod("over", 10), {"c": 20}), Usage(pod("critical", pressure.CRITICAL_PRIORITY), {"c": 30})
+    within = Usage(pod("within", requests={"memory": "40"}), {"c": 40})
+    other = Usage(pod("other") | {"metadata": {"namespace": "b"}}, {"c": 1})
+    assert pressure.select_memory_victims([within, critical, other, over], 100) == [over, other, within]
+    assert pressure.select_memory_victims([within, critical, other, over], 600) == [other, over, within], "nobody hogs"
+
+
 def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priority() -> None:
     many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
     other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)

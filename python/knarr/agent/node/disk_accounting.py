@@ -20,20 +20,50 @@ from ..local_volumes import LocalVolumes
 from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
-from ..runtime import ContainerStats, Image
+from ..runtime import ContainerStats, Image, Runtime
 from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
-from .pressure import NamespaceUsage, Usage
+from .pressure import NamespaceUsage, Observation, PodDiskUsage, Usage, is_critical, resource
 
 T = TypeVar("T")
 Stats = Mapping[str, ContainerStats]
 
 
+def measure_filesystem(folder: str | Path) -> tuple[Observation, Observation]:
+    """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
+    disk = os.statvfs(folder)
+    capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
+    space = Observation(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize)
+    return space, Observation(disk.f_favail, disk.f_files)
+
+
 class DiskAccounting:
-    def __init__(self, facts: Callable[[], NodeFacts], volumes: LocalVolumes, cgroups: Cgroups | None) -> None:
+    def __init__(
+        self,
+        data_dir: Path,
+        runtime: Runtime,
+        facts: Callable[[], NodeFacts],
+        volumes: LocalVolumes,
+        cgroups: Cgroups | None,
+    ) -> None:
         self._facts, self._volumes = facts, volumes
-        self._cgroups = cgroups
+        self._runtime, self._cgroups = runtime, cgroups
+        self._directories = {"nodefs": data_dir}
         self._image_users: dict[str, set[str]] = defaultdict(set)
         self._image_bytes: Counter[str] = Counter()
+
+    async def locate_images(self) -> None:
+        """Ask the runtime for the file system of its images."""
+        images = await self._runtime.image_filesystem()
+        self._directories["imagefs"] = self._directories["nodefs"] if images is None else Path(images.mountpoint)
+
+    async def measure_signals(self) -> dict[str, Observation]:
+        if "imagefs" not in self._directories:
+            await self.locate_images()
+        seen = {}
+        for name, directory in self._directories.items():
+            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
+        # Some file systems allocate inodes on demand, and report a capacity of 0.
+        return {signal: each for signal, each in seen.items() if each.capacity}
 
     def record_users(self, workers: Iterable[PodWorker]) -> None:
         """Record which namespaces use each image. They are charged until the image is removed, even without pods."""
@@ -65,6 +95,18 @@ class DiskAccounting:
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
         return Usage(pod, disk=disk, volumes=volumes)
 
+    async def usage_by_signal(
+        self, signals: Iterable[str], workers: Sequence[PodWorker], stats: Stats
+    ) -> dict[str, NamespaceUsage]:
+        """Scan the disk of each signal. If nodefs and imagefs are the same file system, they share one scan."""
+        scans, usages = {}, {}
+        for signal in signals:
+            disk, inodes = self._directories[signal.partition(".")[0]], resource(signal) == "inodes"
+            if (key := (disk.stat().st_dev, inodes)) not in scans:
+                scans[key] = await self.namespace_usage(disk, self._directories["imagefs"], inodes, workers, stats)
+            usages[signal] = scans[key]
+        return usages
+
     async def namespace_usage(
         self, disk: Path, image_dir: Path, inodes: bool, workers: Sequence[PodWorker], stats: Stats
     ) -> NamespaceUsage:
@@ -72,6 +114,7 @@ class DiskAccounting:
         facts, device = self._facts(), os.stat(disk).st_dev
         measure, has_images = partial(_usage_on_device, device, inodes), os.stat(image_dir).st_dev == device
         usage = NamespaceUsage(used=Counter(self._image_bytes if has_images and not inodes else {}))
+        by_claim = Counter[str]()
 
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
@@ -90,17 +133,24 @@ class DiskAccounting:
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
             usage.used[worker.namespace] += used
             usage.requested[worker.namespace] += min(used, requested)
+            if worker.containers and not worker.is_settled:
+                total = used + sum(by_claim[f"{worker.namespace}/{claim}"] for claim in worker.writable_claims())
+                usage.pods[worker.uid] = PodDiskUsage(
+                    worker.namespace, is_critical(worker.pod), total, used - requested
+                )
 
         async def add_volume(name: str) -> None:
             record = await in_disk_thread(partial(self._volumes.record, name))
             if record is not None and (namespace := record.claim.partition("/")[0]):
                 used = await _scan_as_tenant(namespace, lambda: measure(self._volumes.expected(name)))
                 usage.used[namespace] += used
+                by_claim[record.claim] += used
                 usage.persistent[namespace] += used
                 usage.requested[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
 
         names = await in_disk_thread(self._volumes.names)
-        await asyncio.gather(*map(add_pod, workers), *map(add_volume, names))
+        await asyncio.gather(*map(add_volume, names))
+        await asyncio.gather(*map(add_pod, workers))
         return usage
 
 

@@ -9,11 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from knarr.kits.tasks import TaskSet, report_healthy
@@ -24,13 +22,13 @@ from ..events import NodeRecorder
 from ..host.cgroups import Cgroups, root_path
 from ..images import garbage_collection
 from ..images.garbage_collection import ImageRecord
-from ..local_volumes import LocalVolumes
 from ..pods.podspec import NodeFacts, cgroup
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
 from . import pressure
 from .disk_accounting import DiskAccounting
-from .machine import measure, unreserved_resources
+from .disk_shares import RESCAN_FRACTION, DiskShares
+from .machine import eviction_thresholds, measure, unreserved_resources
 from .pressure import Observation, Usage
 from .status import NodeStatus
 
@@ -42,14 +40,6 @@ SCAN_WAIT_SECONDS = 2.0
 COLLECT_SECONDS = 300.0
 
 
-def measure_filesystem(folder: str | Path) -> tuple[Observation, Observation]:
-    """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
-    disk = os.statvfs(folder)
-    capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
-    space = Observation(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize)
-    return space, Observation(disk.f_favail, disk.f_files)
-
-
 class Housekeeper:
     def __init__(
         self,
@@ -59,16 +49,19 @@ class Housekeeper:
         facts: Callable[[], NodeFacts],
         recorder: NodeRecorder,
         cgroups: Cgroups | None,
-        volumes: LocalVolumes,
+        disk: DiskAccounting,
+        shares: DiskShares,
         node: NodeStatus,
         pressures: pressure.Pressures,
         remove_dead_containers: Callable[[], Awaitable[None]],
     ) -> None:
         self._runtime, self._workers, self._facts, self._recorder = runtime, workers, facts, recorder
         self._config, self._cgroups, self._node = config, cgroups, node
-        self._thresholds = pressure.THRESHOLDS if config.eviction_hard is None else config.eviction_hard
+        self._thresholds = eviction_thresholds(config)
         self._remove_dead_containers = remove_dead_containers
-        self._disk = DiskAccounting(facts, volumes, cgroups)
+        self._disk, self._shares = disk, shares
+        self._futile_scan: object = None  # the node's state when a scan last found no pod to evict
+        self._collecting = asyncio.Lock()
         self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
         self._scans: dict[str, asyncio.Task[bool | None]] = {}
@@ -91,17 +84,18 @@ class Housekeeper:
         """One round: measure, update the conditions, and free resources that are short."""
         seen = await self._measure_signals()
         now = time.monotonic()
-        signals = pressure.signals_below_threshold(self._thresholds, seen)
+        signals = self._pressure_signals(seen)
         if self.pressures.observe(signals, now):
             self._node.request_update()
         self._disk.record_users(self._workers())
         if now - self._collected >= COLLECT_SECONDS:
-            self._collected = now
-            await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
+            self._collected, self._futile_scan = now, None
+            async with self._collecting:
+                await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
         limited = [w for w in running if pressure.has_storage_limit(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
-        on_disk = [signal for signal in signals if pressure.condition_for_signal(signal) == pressure.DISK_PRESSURE]
+        on_disk = [signal for signal in signals if pressure.is_disk_signal(signal)]
         if urgent := [signal for signal in signals if signal not in on_disk]:
             await self._reclaim(urgent[0], seen, running, stats)
         has_evicted = await self._run_scans({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
@@ -122,9 +116,16 @@ class Housekeeper:
             worker.evict(*why)
         return why is not None and not pressure.is_critical(worker.pod)
 
-    async def _filesystem_paths(self) -> dict[str, Path]:
-        images, data_dir = await self._runtime.image_filesystem(), self._config.data_dir
-        return {"nodefs": data_dir, "imagefs": data_dir if images is None else Path(images.mountpoint)}
+    def _pressure_signals(self, seen: Mapping[str, Observation]) -> list[str]:
+        short = pressure.signals_below_threshold(self._thresholds, seen)
+        return [signal for signal in short if not self._shares.is_within_reserve(signal, seen[signal])]
+
+    async def remove_garbage(self) -> bool:
+        """Remove dead containers and unused images. Returns whether any image was removed."""
+        async with self._collecting:
+            self._disk.record_users(self._workers())
+            await self._remove_dead_containers()
+            return await self._remove_unused_images(math.inf)
 
     async def _measure_signals(self) -> dict[str, Observation]:
         machine = measure(self._config.data_dir)
@@ -140,10 +141,8 @@ class Housekeeper:
             if limits["memory"] < machine.memory:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
         seen = {pressure.MEMORY: Observation(memory, machine.memory), pressure.PIDS: pids}
-        for name, directory in (await self._filesystem_paths()).items():
-            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
-        # Some file systems allocate inodes on demand, and report a capacity of 0.
-        return {name: one for name, one in seen.items() if one.capacity}
+        await self._disk.locate_images()
+        return {signal: each for signal, each in seen.items() if each.capacity} | await self._disk.measure_signals()
 
     async def _reclaim(
         self,
@@ -154,22 +153,33 @@ class Housekeeper:
     ) -> None:
         name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
-        if pressure.condition_for_signal(signal) == pressure.DISK_PRESSURE:
-            await self._remove_dead_containers()
-            if await self._remove_unused_images(math.inf) and not pressure.signals_below_threshold(
-                self._thresholds, await self._measure_signals()
-            ):
+        namespaces = pressure.NamespaceUsage()
+        if pressure.is_disk_signal(signal):
+            if await self.remove_garbage() and not self._pressure_signals(await self._measure_signals()):
+                return
+            free_steps = seen[signal].available // (capacity * RESCAN_FRACTION)
+            state = signal, free_steps, {worker.uid for worker in running}, self._shares.namespaces
+            if state == self._futile_scan:
                 return
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
-            directories = await self._filesystem_paths()
-            disk, images = directories[signal.partition(".")[0]], directories["imagefs"]
-            namespaces = await self._disk.namespace_usage(disk, images, name == "inodes", self._workers(), stats)
+            small = capacity * pressure.NEGLIGIBLE_FRACTION
+            namespaces = (await self._disk.usage_by_signal([signal], self._workers(), stats))[signal]
+            large = {uid for uid, pod in namespaces.pods.items() if pod.ephemeral_excess >= small}
+            usages = [
+                u for u in usages if u.pod["metadata"]["uid"] in large or not self._shares.is_freeing_space(u.pod)
+            ]
+            victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
+            self._futile_scan = None if victims else state
+        elif signal == pressure.MEMORY:
+            usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
+            for_pods = unreserved_resources(self._node.machine, self._config)["memory"]
+            victims = pressure.select_memory_victims(usages, for_pods)
         else:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
-            namespaces = pressure.NamespaceUsage()
-            for usage in usages if signal == pressure.PIDS else ():
+            for usage in usages:
                 namespaces.used[usage.namespace] += usage.processes
-        if victims := pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity):
+            victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
+        if victims:
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return

@@ -124,9 +124,13 @@ def check_reserved(machine: Machine, config: AgentConfig) -> None:
             )
 
 
+def eviction_thresholds(config: AgentConfig) -> dict[str, str]:
+    return dict(THRESHOLDS if config.eviction_hard is None else config.eviction_hard)
+
+
 def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
     left = unreserved_resources(machine, config)
-    thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
+    thresholds = eviction_thresholds(config)
     margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
     memory = left["memory"] - threshold_value(margin, machine.memory)
     disk = left["ephemeral-storage"] - threshold_value(thresholds.get("nodefs.available", "0"), machine.disk)

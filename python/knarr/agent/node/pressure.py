@@ -32,6 +32,8 @@ MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure",
 _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
+BEYOND_SHARE_REASON = "NamespaceBeyondShare"
+SYSTEM_NAMESPACE = "kube-system"
 HOG_FRACTION, MODEST_FRACTION, NEGLIGIBLE_FRACTION = 0.10, 0.05, 0.01
 """Fractions of a resource's capacity that a namespace uses; see `select_victims`."""
 TRANSITION_SECONDS = 300.0
@@ -62,20 +64,25 @@ def condition_for_signal(signal: str) -> str:
     return _CONDITIONS.get(signal, DISK_PRESSURE)
 
 
+def is_disk_signal(signal: str) -> bool:
+    return signal not in _CONDITIONS
+
+
 def resource(signal: str) -> str:
     return _RESOURCES.get(signal, "ephemeral-storage")
 
 
 def is_critical(pod: Mapping[str, Any]) -> bool:
-    """Whether the node must never evict the pod. There are no static pods here, whatever an annotation claims."""
+    """Whether node pressure spares the pod. There are no static pods here, whatever an annotation claims."""
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
-def check_admission(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
+def check_admission(pod: Mapping[str, Any], pressures: Sequence[str], frees_disk: bool = False) -> Rejection | None:
     """Why a node under pressure does not start this pod, or None."""
+    pressures = [each for each in pressures if not (frees_disk and each == DISK_PRESSURE)]
     if not pressures or is_critical(pod):
         return None
-    if list(pressures) == [MEMORY_PRESSURE] and (
+    if pressures == [MEMORY_PRESSURE] and (
         qos_class(pod["spec"]) != "BestEffort" or Placement(pod["spec"]).tolerates([MEMORY_TAINT], "NoSchedule")
     ):
         return None
@@ -100,6 +107,13 @@ class Usage:
     def total_disk(self) -> int:
         return sum(self.disk.values()) + self.volumes
 
+    def beyond_request(self, signal: str) -> int:
+        """The bytes of memory or disk that exceed the pod's request; negative if it uses less."""
+        requests = pod_total(self.pod["spec"], "requests")
+        if signal == MEMORY:
+            return sum(self.memory.values()) - requests["memory"]
+        return self.total_disk - requests["ephemeral-storage"]
+
 
 def rank_for_eviction(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
@@ -109,12 +123,30 @@ def rank_for_eviction(signal: str, pods: Iterable[Usage]) -> list[Usage]:
         priority = usage.pod["spec"].get("priority") or 0
         if signal == PIDS:
             return False, priority, -usage.processes
-        name = "memory" if signal == MEMORY else "ephemeral-storage"
-        used = sum(usage.memory.values()) if signal == MEMORY else usage.total_disk
-        over = used - pod_total(usage.pod["spec"], "requests")[name]
+        over = usage.beyond_request(signal)
         return over <= 0, priority, -over
 
     return sorted(pods, key=order)
+
+
+def select_memory_victims(pods: Sequence[Usage], capacity: int) -> list[Usage]:
+    """Return the eviction candidates. Among the pods above their requests, those of the largest hog come first. No
+    namespace is spared, because the kernel's OOM killer would act instead."""
+    excess = Counter[str]()
+    for usage in pods:
+        excess[usage.namespace] += max(usage.beyond_request(MEMORY), 0)
+    hogs = {name: size for name, size in excess.items() if size >= capacity * HOG_FRACTION and name != SYSTEM_NAMESPACE}
+    victims = (usage for usage in rank_for_eviction(MEMORY, pods) if not is_critical(usage.pod))
+    return sorted(victims, key=lambda usage: -hogs.get(usage.namespace, 0) if usage.beyond_request(MEMORY) > 0 else 0)
+
+
+class PodDiskUsage(NamedTuple):
+    """A pod's bytes or inodes on one disk."""
+
+    namespace: str
+    is_critical: bool
+    used: int  # It includes the local volumes that the pod can write to.
+    ephemeral_excess: int  # the part outside these volumes, less the pod's request
 
 
 @dataclass
@@ -124,6 +156,14 @@ class NamespaceUsage:
     used: Counter[str] = field(default_factory=Counter)
     requested: Counter[str] = field(default_factory=Counter)  # The part that requests and claims cover.
     persistent: Counter[str] = field(default_factory=Counter)  # The part in volumes, which eviction cannot free.
+    pods: dict[str, PodDiskUsage] = field(default_factory=dict)  # the started pods, by uid
+
+    def excess(self, capacity: int) -> dict[str, int]:
+        """The usage beyond requests. A tenant chooses its own requests, so they cover at most half of the resource."""
+        return {name: used - min(self.requested[name], capacity // 2) for name, used in self.used.items()}
+
+    def hogs(self, capacity: int) -> set[str]:
+        return {name for name, excess in self.excess(capacity).items() if excess >= capacity * HOG_FRACTION}
 
 
 def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity: int) -> list[Usage]:
@@ -133,10 +173,9 @@ def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity
     victims = [usage for usage in ranked if not is_critical(usage.pod)]
     if max(used.values(), default=0) < capacity * HOG_FRACTION:
         return victims
-    # A tenant chooses its own requests, so they cover at most half of the resource.
-    excess = {name: amount - min(namespaces.requested[name], capacity // 2) for name, amount in used.items()}
-    if max(excess.values()) < capacity * HOG_FRACTION:
+    if not namespaces.hogs(capacity):
         return [usage for usage in victims if used.get(usage.namespace, 0) >= capacity * NEGLIGIBLE_FRACTION]
+    excess = namespaces.excess(capacity)
     large = (usage for usage in victims if excess.get(usage.namespace, 0) >= capacity * MODEST_FRACTION)
     freeable = {name: min(excess[name], used[name] - namespaces.persistent[name]) for name in used}
     return sorted(large, key=lambda usage: -freeable[usage.namespace])

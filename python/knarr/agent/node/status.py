@@ -31,7 +31,7 @@ from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import duplicate_node_error, foreign_address, is_renewed
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import allocatable, capacity, extended_resources_patch, measure
-from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
+from .pressure import BEYOND_SHARE_REASON, DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .used_ports import ANNOTATION
 
 log = logging.getLogger(__name__)
@@ -92,30 +92,30 @@ def labels(config: AgentConfig) -> dict[str, str]:
     return base | dict(config.labels)
 
 
-def conditions(pressures: Collection[str], not_ready: str) -> list[dict[str, str]]:
+def conditions(
+    pressures: Collection[str], not_ready: str, beyond_disk_share: Collection[str] = ()
+) -> list[dict[str, str]]:
     """Return kubelet's four conditions, without times. `not_ready` is why pods cannot run here, or ""."""
-    pressure, disk, pids = (name in pressures for name in (MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE))
-
-    def condition(kind: str, status: bool, reason: str, message: str) -> dict[str, str]:
-        return {"type": kind, "status": str(status), "reason": reason, "message": message}
-
+    states = {
+        MEMORY_PRESSURE: ("False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
+        DISK_PRESSURE: ("False", "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+        PID_PRESSURE: ("False", "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+        "Ready": ("True", "KubeletReady", "kubelet is posting ready status"),
+    }
+    if MEMORY_PRESSURE in pressures:
+        states[MEMORY_PRESSURE] = "True", "KubeletHasInsufficientMemory", "kubelet has insufficient memory available"
+    if DISK_PRESSURE in pressures:
+        states[DISK_PRESSURE] = "True", "KubeletHasDiskPressure", "kubelet has disk pressure"
+    elif beyond_disk_share:
+        text = f"the disk is nearly full, and these namespaces have used up their share: {', '.join(beyond_disk_share)}"
+        states[DISK_PRESSURE] = "False", BEYOND_SHARE_REASON, text
+    if PID_PRESSURE in pressures:
+        states[PID_PRESSURE] = "True", "KubeletHasInsufficientPID", "kubelet has insufficient PID available"
+    if not_ready:
+        states["Ready"] = "False", "KubeletNotReady", not_ready
     return [
-        condition(
-            "MemoryPressure", pressure, "KubeletHasInsufficientMemory", "kubelet has insufficient memory available"
-        )
-        if pressure
-        else condition(
-            "MemoryPressure", False, "KubeletHasSufficientMemory", "kubelet has sufficient memory available"
-        ),
-        condition("DiskPressure", disk, "KubeletHasDiskPressure", "kubelet has disk pressure")
-        if disk
-        else condition("DiskPressure", False, "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
-        condition("PIDPressure", pids, "KubeletHasInsufficientPID", "kubelet has insufficient PID available")
-        if pids
-        else condition("PIDPressure", False, "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
-        condition("Ready", False, "KubeletNotReady", not_ready)
-        if not_ready
-        else condition("Ready", True, "KubeletReady", "kubelet is posting ready status"),
+        {"type": kind, "status": status, "reason": reason, "message": message}
+        for kind, (status, reason, message) in states.items()
     ]
 
 
@@ -175,10 +175,12 @@ class NodeStatus:
         *,
         runtime: asyncio.Future[Runtime] | None = None,
         pressures: Callable[[], Collection[str]] = tuple,
+        beyond_disk_share: Callable[[], Collection[str]] = tuple,
         used_ports: Callable[[], str] = str,
     ) -> None:
         self._client, self._config, self._configured_cidrs = client, config, configured_cidrs
         self._runtime, self._pressures, self._used_ports = runtime, pressures, used_ports
+        self._beyond_disk_share = beyond_disk_share
         self._update_due = asyncio.Event()
         self.health = TaskHealth(self.request_update)
         self.shutting_down = False
@@ -309,7 +311,8 @@ class NodeStatus:
 
     def _conditions(self, runtime_problem: str, heartbeat: bool) -> list[dict[str, Any]]:
         old = (self.node.get("status") or {}).get("conditions") or []
-        fresh = conditions(self._pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
+        not_ready = "; ".join(filter(None, (self._agent_problem(), runtime_problem)))
+        fresh = conditions(self._pressures(), not_ready, self._beyond_disk_share())
         # Add TasksFailing only once a task has failed, so that a healthy node has exactly kubelet's conditions.
         if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
             fresh.insert(-1, tasks_condition(self.health.failures))

@@ -125,6 +125,13 @@ class PodActions:
     def volume_states(self) -> list[tuple[str, bool]]:
         return [] if self._cleaned else self._volumes.states()
 
+    def writable_claims(self) -> set[str]:
+        """The names of the claims that the pod's spec does not declare read-only."""
+        volumes = self.pod["spec"].get("volumes") or ()
+        claims = filter(None, (volume.get("persistentVolumeClaim") for volume in volumes))
+        ephemeral = {f"{self.pod['metadata']['name']}-{volume['name']}" for volume in volumes if "ephemeral" in volume}
+        return ephemeral | {claim["claimName"] for claim in claims if not claim.get("readOnly")}
+
     def _shares_claim(self, claim: str) -> bool:
         """Whether another running pod uses this claim. Terminating pods do not count."""
         return any(

@@ -47,6 +47,8 @@ class WorkerContext:
     mounts: bool
     csi: CsiManager
     clock: Callable[[], float] = time.time
+    check_disk_share: Callable[[Mapping[str, Any]], str] = lambda _: ""
+    """Returns why a new pod must wait for disk space, or ""."""
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
     running_pods: Callable[[], Iterable[Mapping[str, Any]]]

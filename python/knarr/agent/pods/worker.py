@@ -124,9 +124,9 @@ class PodWorker(PodActions):
         self._rejection = rejection
         self._latch.set()
 
-    def evict(self, signal: str, message: str, disruption: bool = False) -> None:
-        """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
-        if self._rejection is None and not is_critical(self.pod):
+    def evict(self, signal: str, message: str, disruption: bool = False, even_if_critical: bool = False) -> None:
+        """Terminate the pod at once. `signal` names the resource that it used too much of."""
+        if self._rejection is None and (even_if_critical or not is_critical(self.pod)):
             metrics.EVICTIONS.increment(signal)
             self._record_event("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
@@ -316,7 +316,8 @@ class PodWorker(PodActions):
         """Reserve the pod's part of its namespace's shares. Returns when to try again."""
         if self._is_ending():
             return math.inf
-        before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
+        no_disk = "" if self.has_started() or self._size.excess else self._shared.check_disk_share(self.pod)
+        before, self._beyond_limit = self._beyond_limit, no_disk or self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
             what = "container" if self._is_blocked_by_limit() else "ephemeral container"
             self._record_event("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")

@@ -14,7 +14,7 @@ from knarr.network.service_proxy import metrics as network
 
 from .. import metrics as recorded
 from ..config import LEVEL, AgentConfig
-from ..node.pressure import THRESHOLDS
+from ..node.machine import eviction_thresholds
 from ..pods.table import PodTable
 from ..runtime import ContainerState
 
@@ -106,7 +106,7 @@ def configz(config: AgentConfig, cgroup_driver: str) -> dict[str, Any]:
         "cgroupDriver": cgroup_driver,
         "maxPods": config.max_pods,
         "podPidsLimit": config.pod_max_pids or -1,
-        "evictionHard": dict(THRESHOLDS if config.eviction_hard is None else config.eviction_hard),
+        "evictionHard": eviction_thresholds(config),
         "systemReserved": dict(config.system_reserved),
         "allowedUnsafeSysctls": list(config.allowed_unsafe_sysctls),
         "containerLogMaxSize": str(config.log_max_bytes),

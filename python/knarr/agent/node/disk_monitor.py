@@ -1,0 +1,74 @@
+"""Polls the free space of the node's disks, and enforces `disk_shares`. It scans files only on a disk that is short."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from knarr.kits.tasks import report_healthy
+
+from ..events import NodeRecorder
+from ..pods.worker import PodWorker
+from ..runtime import Runtime
+from . import pressure
+from .disk_accounting import DiskAccounting
+from .disk_shares import BEYOND_SHARE, DiskShares
+from .pressure import NamespaceUsage, Observation
+
+POLL_SECONDS = 1.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class DiskMonitor:
+    shares: DiskShares
+    disk: DiskAccounting
+    thresholds: Mapping[str, str]
+    runtime: Runtime
+    workers: Callable[[], Sequence[PodWorker]]
+    recorder: NodeRecorder
+    remove_garbage: Callable[[], Awaitable[object]]
+    namespaces_changed: Callable[[], None]
+
+    async def run(self) -> None:
+        while True:
+            began = time.monotonic()
+            await self.check(began)
+            report_healthy()
+            await asyncio.sleep(max(POLL_SECONDS, time.monotonic() - began))  # Scan at most half of the time.
+
+    async def check(self, now: float) -> None:
+        shares, before = self.shares, self.shares.namespaces
+        short = await self._short_signals()
+        if short and not shares.shortages:
+            await self.remove_garbage()
+            short = await self._short_signals()
+        shares.update_signals(short, now)
+        for worker in self.workers() if short else ():
+            if worker.namespace in before or (worker.pod.get("status") or {}).get("reason") == "Evicted":
+                await worker.remove_dead()  # A writable layer lasts until its container is removed.
+        if any(shares.shortages[signal].is_scan_due(disk, now) for signal, disk in short.items()):
+            stats = {each.id: each for each in await self.runtime.stats()}
+            for signal, usage in (await self.disk.usage_by_signal(short, self.workers(), stats)).items():
+                self._enforce(signal, short[signal], usage, now)
+        shares.is_measured = True
+        if shares.namespaces != before:
+            self.namespaces_changed()
+        for name in set(shares.namespaces).difference(before):
+            text = f"The disk is nearly full, and the namespace {name} has used up its share"
+            self.recorder.node("Warning", pressure.BEYOND_SHARE_REASON, text)
+
+    async def _short_signals(self) -> dict[str, Observation]:
+        seen = await self.disk.measure_signals()
+        return {signal: seen[signal] for signal in pressure.signals_below_threshold(self.thresholds, seen)}
+
+    def _enforce(self, signal: str, disk: Observation, usage: NamespaceUsage, now: float) -> None:
+        shortage = self.shares.shortages[signal]
+        shortage.record_scan(usage, disk, now)
+        victims = shortage.select_victims(usage, disk.capacity, not self.shares.is_within_reserve(signal, disk))
+        text = f"The node was low on resource: {pressure.resource(signal)}. {BEYOND_SHARE.capitalize()}. "
+        for worker in self.workers():
+            if worker.uid in victims and not worker.ended:
+                self.shares.record_eviction(worker.pod, now)
+                worker.evict(signal, text, disruption=True, even_if_critical=True)
