@@ -66,7 +66,7 @@ impl Behavior for ServiceCidrBehavior {
             if going { BTreeSet::new() } else { usable.map(|cidr| format!("{KEY_PREFIX}{cidr}/{name}")).collect() };
         let has = reserved_range_keys(cluster, name);
         let (take, release) = (&wanted - &has, &has - &wanted);
-        Ok(Claims { holder: name.to_owned(), take, release })
+        Ok(Claims { holder: name.to_owned(), take, release, counts: Vec::new() })
     }
 
     fn release(&self, cluster: &dyn Cluster, object: &Value) -> Claims {

@@ -30,6 +30,8 @@ pub struct Claims {
     pub holder: String,
     pub take: BTreeSet<String>,
     pub release: BTreeSet<String>,
+    /// Counters that the write adds to. If one would exceed its maximum, the write is decided again.
+    pub counts: Vec<crate::admission::Count>,
 }
 
 /// Why a write is refused; the machinery creates the Status.
