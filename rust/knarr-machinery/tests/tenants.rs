@@ -90,3 +90,18 @@ fn a_node_port_does_not_displace_the_port_of_a_load_balancer() {
     let rival = r#"{"metadata":{"name":"b"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":32400}]}}"#;
     assert!(world.fails("POST other:services", rival).contains("already allocated"));
 }
+
+#[test]
+fn a_master_that_lags_behind_does_not_exceed_a_share_of_node_ports() {
+    let (first, second, _) = World::two();
+    let service = |start: usize, count: usize| {
+        let port = |port| format!(r#"{{"name":"p{port}","port":{port},"nodePort":{port}}}"#);
+        let ports = (start..start + count).map(port).collect::<Vec<_>>().join(",");
+        format!(r#"{{"metadata":{{"name":"s{start}"}},"spec":{{"type":"NodePort","ports":[{ports}]}}}}"#)
+    };
+    second.ok("POST services", &service(30000, 900));
+    first.ok("POST services", &service(30900, 900));
+    let refusal = second.fails("POST services", &service(31800, 900));
+    assert!(refusal.contains("range is full for the namespace default"), "{refusal}");
+    second.ok("POST services", &service(31800, 800));
+}

@@ -7,10 +7,15 @@
 //!
 //! Addresses come from the cluster's own range first, then from the ServiceCIDRs (`service_cidr.rs`). The transaction
 //! that writes the Service checks that the chosen values are still free.
+//!
+//! A namespace's share also holds for concurrent writes. The counters `issued/clusterips` and `issued/nodeports` grow
+//! with each allocation. A write fails and is decided again if its counter has meanwhile grown by more than the namespace
+//! had left. Only this difference matters, so the counters never decrease and need no initial value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use knarr_schema::admission::Count;
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
 use knarr_schema::{FieldError, metadata};
 use knarr_value::{Value, value};
@@ -25,6 +30,8 @@ const RANDOM_ATTEMPTS: usize = 32;
 const SHARE_FACTOR: usize = 16;
 /// The minimum share of a namespace, which lets it use all of a tiny range.
 const SHARE_MIN: usize = 16;
+/// The number of addresses from which a range is sampled before it is counted.
+const SAMPLED_RANGE_SIZE_MIN: usize = 1 << 15;
 const ADDRESS_PREFIX: &str = "clusterips/";
 const PORT_PREFIX: &str = "nodeports/";
 const PORT_TAKEN_MESSAGE: &str = "provided port is already allocated";
@@ -106,6 +113,11 @@ fn allocated_keys(service: &Value) -> BTreeSet<String> {
     keys
 }
 
+/// How many of `free` values a namespace that already holds `held` may take.
+fn share_headroom(held: usize, free: usize) -> usize {
+    ((free * SHARE_FACTOR).saturating_sub(held) / (SHARE_FACTOR + 1)).max(SHARE_MIN.saturating_sub(held))
+}
+
 fn invalid_field_refusal(error: FieldError) -> Refusal {
     Refusal::Invalid(vec![error])
 }
@@ -160,25 +172,22 @@ impl Allocation<'_> {
     }
 
     /// Fails if the namespace would leave too few addresses or node ports for other namespaces.
-    fn check_shares(&self, namespace: &str) -> Result<(), Refusal> {
-        let full = |what: &str| {
-            Err(Refusal::Failed(format!(
-                "failed to allocate a {what}: range is full for the namespace {namespace}; the rest is left for others"
-            )))
-        };
-        if namespace == "kube-system" {
-            return Ok(());
-        }
-        let (first, last) = self.of.node_ports;
-        if self.added_key_count(PORT_PREFIX) > 0 && self.exceeds_share(namespace, PORT_PREFIX, (first..=last).count()) {
-            return full("nodePort");
-        }
-        if self.added_key_count(ADDRESS_PREFIX) > 0 {
-            let ranges = outermost_ranges(self.ranges());
-            let size = ranges.iter().map(|range| range_layout(*range).2.saturating_sub(2) as usize).sum();
-            if !self.looks_half_free(ranges[0]) && self.exceeds_share(namespace, ADDRESS_PREFIX, size) {
-                return full("serviceIP");
+    fn check_shares(&mut self, namespace: &str) -> Result<(), Refusal> {
+        for (prefix, what) in [(PORT_PREFIX, "nodePort"), (ADDRESS_PREFIX, "serviceIP")] {
+            let added = self.added_key_count(prefix);
+            if added == 0 || namespace == "kube-system" {
+                continue;
             }
+            // Read the counter before the keys, so that no allocation is missing from both.
+            let counter = format!("issued/{}", prefix.trim_end_matches('/'));
+            let issued: i64 = self.cluster.holder(&counter).and_then(|text| text.parse().ok()).unwrap_or(0);
+            let remaining = self.remaining_share(namespace, prefix, added);
+            if added > remaining {
+                return Err(Refusal::Failed(format!(
+                    "failed to allocate a {what}: range is full for the namespace {namespace}; the rest is left for others"
+                )));
+            }
+            self.claims.counts.push(Count { counter, amount: added as i64, max: issued + remaining as i64 });
         }
         Ok(())
     }
@@ -189,17 +198,30 @@ impl Allocation<'_> {
         count(&self.claims.take).saturating_sub(count(&self.claims.release))
     }
 
-    fn exceeds_share(&self, namespace: &str, prefix: &str, size: usize) -> bool {
+    /// How many more keys with this prefix the namespace may take. Returns a cheaper lower bound if that is far above
+    /// `added`.
+    fn remaining_share(&self, namespace: &str, prefix: &str, added: usize) -> usize {
+        let size = if prefix == PORT_PREFIX {
+            (self.of.node_ports.0..=self.of.node_ports.1).count()
+        } else {
+            let ranges = outermost_ranges(self.ranges());
+            let largest = range_layout(ranges[0]).2 as usize;
+            if largest >= SAMPLED_RANGE_SIZE_MIN && self.looks_half_free(ranges[0]) {
+                return share_headroom(largest / 8 * 7, largest / 8);
+            }
+            ranges.iter().map(|range| range_layout(*range).2.saturating_sub(2) as usize).sum()
+        };
         let allocated = self.cluster.reserved_keys(prefix);
-        let growth = self.added_key_count(prefix);
-        let share = (size.saturating_sub(allocated.len() + growth) * SHARE_FACTOR).max(SHARE_MIN);
+        let free = size.saturating_sub(allocated.len());
+        if allocated.len() + added < size / 2 {
+            return share_headroom(allocated.len(), free);
+        }
         let holders = allocated.iter().filter_map(|value| self.cluster.holder(&format!("{prefix}{value}")));
-        let own = holders.filter(|holder| holder.split('/').next() == Some(namespace));
-        allocated.len() + growth > share && own.count() + growth > share
+        share_headroom(holders.filter(|holder| holder.split('/').next() == Some(namespace)).count(), free)
     }
 
     /// Estimates by sampling whether half of a range is free; counting for each new Service would take quadratic time.
-    /// A range that is full enough for shares to matter passes with a probability below 10^-11.
+    /// A range with less than an eighth free passes with a probability below 10^-7.
     fn looks_half_free(&self, range: Network) -> bool {
         let (base, _, size) = range_layout(range);
         let span = u64::from(size.saturating_sub(2).max(1));

@@ -93,9 +93,8 @@ pub(crate) async fn store_new(
             }
             return Ok(create_result(stored, new, Revision(0)));
         }
-        let (stored, committed) = machinery
-            .put(entry, &key, Revision(0), (&mut new, stored), &reads, allocate::claim_ops(claims).and(counted))
-            .await?;
+        let extra = allocate::claim_ops(machinery, claims).and(counted);
+        let (stored, committed) = machinery.put(entry, &key, Revision(0), (&mut new, stored), &reads, extra).await?;
         match committed {
             CommitOutcome::Done(revision) => return Ok(create_result(stored, new, revision)),
             CommitOutcome::Changed(existing) => {

@@ -176,7 +176,7 @@ async fn delete_object(
             DeleteAction::Remove => {
                 written.kind = WriteKind::Remove;
                 let counted = machinery.counter_ops(&asked, Operation::Delete, (None, Some(&old)), &mut reads)?;
-                Some((None, allocate::claim_ops(allocate::release(machinery, request, &old)).and(counted)))
+                Some((None, allocate::release_ops(machinery, request, &old).and(counted)))
             }
             DeleteAction::Mark(mut new) => {
                 meta::canonicalize(&mut new);

@@ -177,9 +177,10 @@ impl Machinery {
             }
             meta::canonicalize(&mut object);
             let stored = self.to_stored(entry, &object).await?;
-            let done = self.commit(&key, record.mod_revision, Some(stored), &reads, ExtraOps::default()).await?;
-            if let CommitOutcome::Done(_) = done {
-                return Ok(());
+            match self.commit(&key, record.mod_revision, Some(stored), &reads, ExtraOps::default()).await? {
+                CommitOutcome::Done(_) => return Ok(()),
+                CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
+                CommitOutcome::Changed(_) | CommitOutcome::Stale => {}
             }
         }
         Err(Status::modified(entry.name(), name))

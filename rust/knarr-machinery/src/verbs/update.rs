@@ -212,7 +212,7 @@ async fn try_update(
         // The update deletes the object from the store. The client still gets the state that it wrote, with the
         // previous revision.
         let stored = machinery.to_stored(entry, &new).await?;
-        let released = allocate::claim_ops(allocate::release(machinery, request, &new));
+        let released = allocate::release_ops(machinery, request, &old);
         let counted = machinery.counter_ops(request, Operation::Delete, (None, Some(&old)), &mut reads)?;
         let written = update_result(stored, new, record.mod_revision);
         if options.dry_run {
@@ -234,9 +234,9 @@ async fn try_update(
     if options.dry_run {
         return Ok(AttemptOutcome::Unwritten(update_result(stored, new, record.mod_revision)));
     }
-    let (stored, committed) = machinery
-        .put(entry, &key, record.mod_revision, (&mut new, stored), &reads, allocate::claim_ops(claims).and(counted))
-        .await?;
+    let extra = allocate::claim_ops(machinery, claims).and(counted);
+    let (stored, committed) =
+        machinery.put(entry, &key, record.mod_revision, (&mut new, stored), &reads, extra).await?;
     Ok(match committed {
         CommitOutcome::Done(revision) => AttemptOutcome::Written(update_result(stored, new, revision)),
         CommitOutcome::Changed(now) => AttemptOutcome::Changed(now),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_schema::behavior::{Claims, Cluster};
-use knarr_store::{Cmp, Compare, KeySpace, Op};
+use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op};
 use knarr_value::Value;
 
 use crate::machinery::Machinery;
@@ -75,18 +75,24 @@ pub(crate) fn allocate(
     }
 }
 
-/// The values that a deleted object releases.
-pub(crate) fn release(machinery: &Machinery, request: &Request, object: &Value) -> Claims {
-    request.kind.compiled.behavior().map(|behavior| behavior.release(machinery, object)).unwrap_or_default()
+/// Returns the operations that release the values of a stored object when it is removed.
+pub(crate) fn release_ops(machinery: &Machinery, request: &Request, stored: &Value) -> ExtraOps {
+    let claims = request.kind.compiled.behavior().map(|behavior| behavior.release(machinery, stored));
+    claim_ops(machinery, claims.unwrap_or_default())
 }
 
 /// Converts claims to parts of a transaction.
-pub(crate) fn claim_ops(claims: Claims) -> ExtraOps {
+pub(crate) fn claim_ops(machinery: &Machinery, claims: Claims) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();
     for key in claims.take.iter().map(|claim| key_of(claim)) {
         extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision: Revision(0) });
         extra.ops.push(Op::Put { key, value: holder.clone(), lease: 0 });
+    }
+    for count in claims.counts.into_iter().filter(|_| machinery.store.standing().level >= LEVEL_COUNTERS) {
+        let key = key_of(&count.counter);
+        extra.compare.push(Compare::CounterFits { key: key.clone(), add: count.amount, max: count.max });
+        extra.ops.push(Op::Add { key, add: count.amount });
     }
     extra.ops.extend(claims.release.iter().map(|claim| Op::Delete { from: key_of(claim), to: None }));
     extra
