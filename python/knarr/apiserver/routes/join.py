@@ -18,12 +18,11 @@ import datetime
 import ipaddress
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from knarr import _core
 from knarr.apiserver import hosts, membership
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
@@ -64,7 +63,7 @@ def join(context: RouteContext, request: Request) -> Response:
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and requires_raft_ca(context.store) and not body.get("raftCA"):
+    if member is not None and requires_raft_ca(context.store.standing()) and not body.get("raftCA"):
         raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
     if member is not None and body.get("security", {}) != context.security_fingerprints:
         keys = ", ".join(context.security_fingerprints) or "none"
@@ -99,7 +98,7 @@ def join(context: RouteContext, request: Request) -> Response:
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
     response["keys"] = admit_master(context, name, body)
-    response["raftCARequired"] = requires_raft_ca(context.store)
+    response["raftCARequired"] = requires_raft_ca(context.store.standing())
     # Read the encryption keys last: from now on, a key rotation waits for this master.
     return answer(request, response | keys_for_new_master(context))
 
@@ -114,9 +113,9 @@ def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, st
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
 
 
-def requires_raft_ca(store: _core.Store) -> bool:
+def requires_raft_ca(standing: Mapping[str, Any]) -> bool:
     """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
-    return bool(store.standing()["level"] >= RAFT_CA_LEVEL)
+    return bool(standing["level"] >= RAFT_CA_LEVEL)
 
 
 def renew(context: RouteContext, request: Request) -> Response:

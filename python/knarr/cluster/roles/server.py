@@ -147,7 +147,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     whether that is done."""
     if not raft_ca.is_migrating(config):
         return True
-    if not requires_raft_ca(server.store):
+    if not requires_raft_ca(server.store.standing()):
         return False
     try:
         with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again

@@ -240,7 +240,7 @@ def _write_status(work: _ReconcileState) -> None:
     first = [work.pods[node][0] for node in existing & work.wanted]
     # Check all pods, because a surge update waits for the second pod of a node.
     waits = {pod.uid: pod.seconds_until_available(found, work.now) for pods in work.pods.values() for pod in pods}
-    if later := [seconds_until_available for seconds_until_available in waits.values() if seconds_until_available]:
+    if later := [wait for wait in waits.values() if wait]:
         requeue(work.plan, min(later) + 0.01)
     available = sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {

@@ -133,7 +133,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     _protect_claims(work)
     if _ensure_pods(work) and _scale_down(work):
         _rolling_update(work, newest.name)
-    plan.writes += (add_pod_write for writes in work.owners.values() for add_pod_write in writes)
+    plan.writes += (write for writes in work.owners.values() for write in writes)
     _write_status(work, current, newest)
     live = {current, newest.name, *(member.template for member in (*work.kept, *work.condemned))}
     plan.writes += _revisions.prune_history(found, [row for row in revisions if row.name not in live], (), _FIRST)
@@ -249,11 +249,7 @@ def _create_pods(work: _ReconcileState, missing: Sequence[Member]) -> None:
     batches = zip(slow_start(len(chosen)), chosen, strict=True)
     for _, pairs in groupby(batches, key=lambda pair: pair[0]):
         batch = [member for _, member in pairs]
-        if new := [
-            add_pod_write
-            for member in batch
-            for add_pod_write in claims.create_missing(views, found, member, work.group)
-        ]:
+        if new := [write for member in batch for write in claims.create_missing(views, found, member, work.group)]:
             work.plan.writes += new
             work.group += 1
         for member in batch:
@@ -305,7 +301,7 @@ def _write_status(work: _ReconcileState, current: str, newest: LatestRevision) -
     pods = [(member, member.pod) for member in (*work.kept, *work.condemned) if member.pod is not None]
     ready = [pod for _, pod in pods if pod.phase == "Running" and pod.ready == "True"]
     waits = [work.seconds_until_available(pod) for pod in ready]
-    if later := [seconds_until_available for seconds_until_available in waits if seconds_until_available]:
+    if later := [wait for wait in waits if wait]:
         requeue(work.plan, min(later) + 0.01)
     # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
     staying = [member.template for member, pod in pods if pod.deleted is None and member is not work.replaced]
@@ -313,7 +309,7 @@ def _write_status(work: _ReconcileState, current: str, newest: LatestRevision) -
         "observedGeneration": found.generation or 0,
         "replicas": len(pods),
         "readyReplicas": len(ready),
-        "availableReplicas": sum(seconds_until_available == 0.0 for seconds_until_available in waits),
+        "availableReplicas": sum(wait == 0.0 for wait in waits),
         "currentReplicas": staying.count(current),
         "updatedReplicas": staying.count(newest.name),
         "currentRevision": current,
