@@ -53,9 +53,9 @@ async def apply(rounds: list[list[str]], nft: Nft, directory: Path) -> None:
         for each in map(json.loads, texts):
             handlers[each["kind"]](each, ignore)
         if services.services:
-            await service_table.follow(services.settle(dns))
+            await service_table.follow(services.sync_all(dns))
         else:
-            await policy_table.follow(policies.settle())
+            await policy_table.follow(policies.sync_all())
 
 
 def addresses(first: str, count: int) -> list[str]:

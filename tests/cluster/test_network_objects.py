@@ -127,7 +127,7 @@ def proxy_beside_a_good_service(nft: Nft, service: Object, endpoints: Object) ->
     proxy = Proxy(Mock(), events.append, "here", ServiceTable(nft, PODS), dns)
     deliver(proxy.services, item("bad", **service))
     deliver(proxy.slices, item("bad", **endpoints))
-    proxy.state.settle(dns)
+    proxy.state.sync_all(dns)
     deliver(proxy.services, item("good", spec={"clusterIP": "10.96.0.5", "ports": [{"port": 80}]}))
     deliver(proxy.slices, item("good", ports=[{"port": 8080}], endpoints=[{"addresses": ["10.244.0.2"]}]))
     asyncio.run(proxy.step(HealthPorts()))

@@ -339,7 +339,7 @@ def test_the_rule_of_a_host_port_does_not_get_a_port_that_the_host_owns(in_node:
 
 
 def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_node: Callable[..., Any]) -> None:
-    from knarr.network.elements import merge_elements
+    from tests.unit.network.kernel_model import merge_elements
 
     def thousand(ports: int) -> Any:
         parts = []

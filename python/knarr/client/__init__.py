@@ -4,7 +4,7 @@ Knows: paths, verbs, Status responses, watches and how to resume them. Does not 
 controller. Start reading at protocol.py. http.py implements it over HTTP, and informer.py uses it to keep a list up
 to date.
 
-Names are imported on first use, so that `import knarr.client` is cheap (importing aiohttp alone takes 100 ms).
+Names are imported on first use, so that `import knarr.client` is cheap.
 """
 
 from __future__ import annotations
@@ -32,28 +32,13 @@ if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection, load_kubeconfig
     from knarr.client.protocol import Client, Object, Resource, WatchEvent
 
-_HOMES = {
-    "errors": (
-        "AlreadyExists",
-        "ApiError",
-        "BadRequest",
-        "Conflict",
-        "ConnectionFailed",
-        "Expired",
-        "Forbidden",
-        "Invalid",
-        "NotFound",
-        "ServerTimeout",
-        "ServiceUnavailable",
-        "TooManyRequests",
-        "Unauthorized",
-    ),
+_NAMES_BY_MODULE = {
     "http": ("HttpClient",),
     "informer": ("Informer",),
     "kubeconfig": ("Connection", "load_kubeconfig"),
     "protocol": ("Client", "Object", "Resource", "WatchEvent"),
 }
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
+_MODULE_OF = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
 
 __all__ = [
     "AlreadyExists",
@@ -81,11 +66,10 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is None:
+    if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module
 
-    value: object = getattr(import_module(f"{__name__}.{home}"), name)
+    value: object = getattr(import_module(f"{__name__}.{_MODULE_OF.get(name, 'errors')}"), name)
     globals()[name] = value
     return value

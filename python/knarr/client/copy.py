@@ -24,11 +24,10 @@ _BLOCK_BYTES: Final = 32 << 10
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """Access to a container. `start(command, has_stdin)` runs a command there, with a blocking wire. `output(channel,
-    data)` receives what tar prints."""
+    """Access to a container."""
 
-    start: Callable[[Sequence[str], bool], Session]
-    output: Callable[[int, bytes], None]
+    start: Callable[[Sequence[str], bool], Session]  # start(command, has_stdin) runs a command, with a blocking wire
+    output: Callable[[int, bytes], None]  # output(channel, data) receives what tar prints
 
 
 def _read_messages(session: Session) -> Iterator[tuple[int, bytes]]:
@@ -110,12 +109,11 @@ def download(
     path: str,
     target: Path,
     *,
-    skip: Skip | None = None,
-    retries: int = 0,
-    report: Callable[[str], None] = lambda _: None,
+    skip: Skip | None = None,  # see `unpack`
+    retries: int = 0,  # how often to resume after a failure; -1 for no limit
+    report: Callable[[str], None] = lambda _: None,  # gets a message for each retry
 ) -> Session:
-    """Write `path` as `target`; see `unpack` for `skip`. retries: how often to continue after a failure, or -1 for
-    always; `report` is told of each. Returns tar's ended session. Raises OSError, ApiError."""
+    """Write `path` as `target`, and return tar's ended session. Raises OSError, ApiError."""
     archive = _Archive(container, path, retries, report)
     try:
         with tarfile.open(fileobj=cast(IO[bytes], archive), mode="r|", bufsize=_BLOCK_BYTES) as opened:

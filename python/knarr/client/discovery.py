@@ -16,18 +16,15 @@ _ACCEPT: Final = ",".join(
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A resource of a server.
-    names: all names for it in lower case: plural, singular, kind, short names.
-    categories: groups of resources that it belongs to, such as `all`.
-    verbs: in the server's order."""
+    """A resource that a server offers."""
 
     resource: Resource
-    verbs: tuple[str, ...]
-    names: frozenset[str]
+    verbs: tuple[str, ...]  # in the server's order
+    names: frozenset[str]  # the plural, singular, kind and short names, in lower case
     subresources: frozenset[str]
     preferred: bool
     short_names: tuple[str, ...] = ()
-    categories: tuple[str, ...] = ()
+    categories: tuple[str, ...] = ()  # such as `all`
     singular: str = ""
 
 
@@ -70,9 +67,8 @@ def find_by_name(served: Iterable[Served], word: str) -> Served | None:
     `apps/v1/Deployment`. If there are several, the server's preferred one is used, as by kubectl."""
     if "/" in word:
         api_version, _, kind = word.rpartition("/")
-        return next(
-            (each for each in served if each.resource.api_version == api_version and _matches_kind(each, kind)), None
-        )
+        in_version = (each for each in served if each.resource.api_version == api_version)
+        return next((each for each in in_version if each.resource.kind == kind or kind.lower() in each.names), None)
     name, _, group = word.lower().partition(".")
     candidates = [each for each in served if name in each.names]
     if not group:
@@ -83,7 +79,3 @@ def find_by_name(served: Iterable[Served], word: str) -> Served | None:
         if f"{each.resource.version}.{each.resource.group}".rstrip(".") == group:
             return each
     return None
-
-
-def _matches_kind(each: Served, kind: str) -> bool:
-    return each.resource.kind == kind or kind.lower() in each.names

@@ -28,28 +28,24 @@ Print = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """The flags of `kubectl drain`.
-    grace_period None: the pod's own.
-    timeout 0: no limit.
-    dry_run: on the server."""
+    """The flags of `kubectl drain`."""
 
     force: bool = False
     ignore_daemonsets: bool = False
     delete_emptydir_data: bool = False
     disable_eviction: bool = False
-    grace_period: int | None = None
-    timeout: float = 0.0
+    grace_period: int | None = None  # None for the pod's own
+    timeout: float = 0.0  # 0 for no limit
     skip_wait_for_delete_timeout: int = 0
-    dry_run: bool = False
+    dry_run: bool = False  # a dry run on the server
 
 
 class Verdict(NamedTuple):
-    """Whether to remove a pod. warning, error: what the user must know, or "". An error keeps the node from being
-    drained."""
+    """Whether to remove a pod, and what to tell the user."""
 
     remove: bool = True
     warning: str = ""
-    error: str = ""
+    error: str = ""  # keeps the node from being drained
 
 
 async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
@@ -71,11 +67,17 @@ def drain_verdict(pod: Object, options: Options, owner_error: ApiError | None = 
         if options.ignore_daemonsets:
             return Verdict(remove=False, warning="ignoring DaemonSet-managed Pods")
         return Verdict(remove=False, error="DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
-    for check in (_check_static, _check_local_storage, _check_unmanaged):
-        found = check(pod, options)
-        if not found.remove:
-            break
-    return found
+    if _MIRROR in (pod["metadata"].get("annotations") or {}):
+        return Verdict(remove=False)  # Only its own node can stop a static pod.
+    if has_ended(pod):
+        return Verdict()
+    if not options.delete_emptydir_data and any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ()):
+        return Verdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
+    if find_controller(pod["metadata"].get("ownerReferences")) is not None:
+        return Verdict()
+    if options.force:  # Nothing will recreate the pod on another node.
+        return Verdict(warning="deleting Pods that declare no controller")
+    return Verdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
 
 
 def is_overdue(pod: Object, options: Options) -> bool:
@@ -90,29 +92,6 @@ def _daemon_set_name(pod: Object) -> str:
     if owner is None or (owner["apiVersion"], owner["kind"]) != ("apps/v1", "DaemonSet") or has_ended(pod):
         return ""
     return str(owner["name"])
-
-
-def _check_static(pod: Object, options: Options) -> Verdict:
-    """Skip a static pod, because only its own node can stop it."""
-    return Verdict(remove=_MIRROR not in (pod["metadata"].get("annotations") or {}))
-
-
-def _check_local_storage(pod: Object, options: Options) -> Verdict:
-    local = any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
-    if not local or has_ended(pod):
-        return Verdict()
-    if options.delete_emptydir_data:
-        return Verdict(warning="deleting Pods with local storage")
-    return Verdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
-
-
-def _check_unmanaged(pod: Object, options: Options) -> Verdict:
-    """Require --force for a pod without a controller, because it would not be recreated on another node."""
-    if has_ended(pod) or find_controller(pod["metadata"].get("ownerReferences")) is not None:
-        return Verdict()
-    if options.force:
-        return Verdict(warning="deleting Pods that declare no controller")
-    return Verdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
 
 
 def has_ended(pod: Object) -> bool:

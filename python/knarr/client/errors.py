@@ -18,21 +18,17 @@ class InputError(ValueError):
 
 
 class ApiError(errors.StatusError):
-    """An error response.
-    code: HTTP status.
-    reason: the Status reason or "".
-    details: Status.details or {}.
-    retry_after: seconds that the server asked to wait, or None; body: of a response that is no Status."""
+    """An error response. If it is not a Status, `body` has its content."""
 
     body = b""
 
     def __init__(
         self,
-        code: int,
-        reason: str,
+        code: int,  # the HTTP status
+        reason: str,  # Status.reason, or ""
         message: str,
         details: dict[str, Any] | None = None,
-        retry_after: float | None = None,
+        retry_after: float | None = None,  # the seconds that the server asked to wait
     ) -> None:
         super().__init__(message, details, code=code, reason=reason)
         self.retry_after = retry_after

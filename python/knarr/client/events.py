@@ -52,12 +52,12 @@ class _SentEvent(NamedTuple):
 
 
 class _PendingEvent(NamedTuple):
-    """Equal events that are sent as one. at: the times of the first and the last."""
+    """Equal events that are sent as one."""
 
     event: Event
-    message: str
     times: int
-    at: tuple[str, str]
+    first_at: str
+    last_at: str
 
 
 class Correlator:
@@ -113,8 +113,8 @@ class Recorder:
         now = format_time(clock.now())
         due = self._due.setdefault(event.regarding.get("namespace", ""), {})
         before = due.get(key)
-        first, times = (before.at[0], before.times) if before is not None else (now, 0)
-        due[key] = _PendingEvent(replace(event, message=message), message, times + 1, (first, now))
+        first, times = (before.first_at, before.times) if before is not None else (now, 0)
+        due[key] = _PendingEvent(replace(event, message=message), times + 1, first, now)
         self._due_count += before is None
         if self._due_count > _PENDING_MAX:
             namespace, longest = max(self._due.items(), key=lambda item: len(item[1]))
@@ -151,10 +151,10 @@ class Recorder:
         return expired
 
     def _build_request(self, due: _PendingEvent, known: _SentEvent | None) -> Step:
-        event, message, times, (first, last) = due
+        event, times, first, last = due
         namespace = event.regarding.get("namespace") or "default"
         if known is not None:
-            patch = {"count": known.times + times, "lastTimestamp": last, "message": message}
+            patch = {"count": known.times + times, "lastTimestamp": last, "message": event.message}
             return 0, "PATCH", EVENTS.path(namespace, known.name), patch, PATCH_TYPES["merge"], "", ""
         self._names += 1
         body: Object = {
@@ -163,7 +163,7 @@ class Recorder:
             "metadata": {"name": f"{event.regarding['name']}.{time.time_ns() + self._names:x}", "namespace": namespace},
             "involvedObject": event.regarding,
             "reason": event.reason,
-            "message": message,
+            "message": event.message,
             "type": event.type,
             "source": self._source,
             "reportingComponent": self._source["component"],

@@ -33,17 +33,16 @@ def listen(address: str, port: int) -> socket.socket:
 
 
 class Forwarder:
-    """Carries the connections of a listener to a port of a pod. http: with a blocking wire. path: the pod's
-    `portforward`. The callbacks run in other threads; on_error gets the reason why a connection failed."""
+    """Forwards the connections of a listener to a port of a pod. The callbacks run in other threads."""
 
     def __init__(
         self,
-        http: HttpClient,
-        path: str,
+        http: HttpClient,  # it must have a blocking wire
+        path: str,  # the pod's subresource `portforward`
         port: int,
         listener: socket.socket,
         on_connection: Callable[[], None] = lambda: None,
-        on_error: Callable[[str], None] = lambda _: None,
+        on_error: Callable[[str], None] = lambda _: None,  # gets the reason why a connection failed
     ) -> None:
         self._http, self._path, self._listener = http, f"{path}?ports={port}", listener
         self._on_connection, self._on_error = on_connection, on_error

@@ -88,17 +88,16 @@ Outcomes = list[Written | ApiError | None]
 
 
 class HttpClient:
-    """See `Client`. `user_agent` names the component for the audit log; `objects` is the dict class of returned
-    objects; `wire` is how to wait."""
+    """Implements `Client`."""
 
     def __init__(
         self,
         connection: Connection,
         *,
-        user_agent: str = "knarr",
+        user_agent: str = "knarr",  # names the component in the audit log
         field_manager: str = "",
-        objects: type[dict[str, Any]] | None = None,
-        wire: Wire | None = None,
+        objects: type[dict[str, Any]] | None = None,  # the dict class of returned objects
+        wire: Wire | None = None,  # how to wait; by default in the current event loop
     ) -> None:
         self.connection = connection
         self._connect = partial(transport, connection, user_agent, objects)
@@ -180,10 +179,10 @@ class HttpClient:
         do = self.wire.do
         end = time.monotonic() + timeout_seconds if timeout_seconds else None
         events = await do(self.transport.stream, _with_query(resource.path(namespace), query), lines=True)
-        while (several := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))) is not None:
-            if not several:  # a server that does not respond must not delay the end
+        while (batch := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))) is not None:
+            if not batch:  # a server that does not respond must not delay the end
                 return
-            for event in several:
+            for event in batch:
                 if event["type"] == "ERROR":
                     raise error_from_status(event["object"])
                 yield WatchEvent(event["type"], event["object"])
@@ -269,7 +268,7 @@ class HttpClient:
         accept: str = "application/json",
         timeout_seconds: float | None = None,
     ) -> bytes:
-        answer: bytes = await self.wire.do(
+        response: bytes = await self.wire.do(
             self.transport.request,
             method,
             _with_query(path, params),
@@ -278,7 +277,7 @@ class HttpClient:
             accept=accept,
             timeout=timeout_seconds or self.timeout_seconds,
         )
-        return answer
+        return response
 
     async def stream(
         self,
@@ -303,7 +302,7 @@ class HttpClient:
         content_type: str = "application/json",
     ) -> Object:
         """Send one request, with JSON in both directions."""
-        answer: Object = await self.wire.do(
+        response: Object = await self.wire.do(
             self.transport.request,
             method,
             _with_query(path, params) if params else path,
@@ -312,7 +311,7 @@ class HttpClient:
             timeout=self.timeout_seconds,
             form="object",
         )
-        return answer
+        return response
 
 
 _clients: WeakSet[HttpClient] = WeakSet()

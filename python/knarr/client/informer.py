@@ -54,24 +54,19 @@ class Sink(Protocol):
 
     def begin(self) -> None:
         """A list begins. Objects that it does not contain are gone when it ends."""
-        ...
 
     def page(self, body: bytes) -> tuple[str, str]:
         """One page of a list. Returns its resourceVersion and continue token ("" at the end)."""
-        ...
 
     def finish(self, resource_version: str) -> None:
         """The list is complete; objects not seen since `begin` are gone."""
-        ...
 
     def chunk(self, body: bytes) -> str:
         """Bytes of a watch, split anywhere. Returns the newest revision in them ("" if there is none). Raises ApiError
         for an ERROR event (Expired: 410)."""
-        ...
 
     def reset(self) -> None:
         """A watch ended: discard the incomplete rest of its last chunk."""
-        ...
 
 
 def _is_revision_too_large(error: ApiError) -> bool:
@@ -80,15 +75,8 @@ def _is_revision_too_large(error: ApiError) -> bool:
 
 
 class Informer:
-    """Keeps one sink in sync with the server. params: labelSelector, fieldSelector. accept, list_accept: request
-    another form (for metadata only, objects and lists have different media types). consistent: the first list must
-    have the newest state too. changed_fields: the server may omit modifications that change none of these dotted
-    paths; one that does not know the parameter sends them all.
-
-    While lists or watches keep failing, `error` has the last reason, and so has the health of the supervised task that
-    runs the informer. on_error_change: called when `error` is set or cleared.
-
-    paced: the events of large objects get a share of time (large_events.py). It needs a sink of this module."""
+    """Keeps a sink in sync with the server. While lists or watches keep failing, the last reason is in `error`, and in
+    the health of the supervised task that runs the informer."""
 
     def __init__(
         self,
@@ -100,13 +88,13 @@ class Informer:
         label_selector: str = "",
         field_selector: str = "",
         accept: str = "application/json",
-        list_accept: str = "",
+        list_accept: str = "",  # the media type of lists, if it differs from that of watched objects
         page: int = _PAGE,
         seed: int | None = None,
-        consistent: bool = False,
-        changed_fields: Sequence[str] = (),
-        on_error_change: Callable[[], object] = lambda: None,
-        paced: bool = False,
+        consistent: bool = False,  # the first list must have the newest state too
+        changed_fields: Sequence[str] = (),  # the server may omit updates that change none of these dotted paths
+        on_error_change: Callable[[], object] = lambda: None,  # called when `error` is set or cleared
+        paced: bool = False,  # large objects get a share of time (large_events.py); needs a sink of this module
     ) -> None:
         if paced and not isinstance(sink, _ParsingSink):
             raise TypeError("a paced informer needs an ObjectSink or a VersionSink")
@@ -137,29 +125,27 @@ class Informer:
         if self._large_events:
             self._large_events.resume()
         try:
-            await self._run()
+            while True:
+                await self._list_and_watch()
         finally:
             if self._large_events:
                 self._large_events.pause()
             self._report_health(None)
 
-    async def _run(self) -> None:
-        while True:
-            try:
-                if not self._revision:
-                    await self.list()
-                await self.follow()
-            except ApiError as error:
-                if isinstance(error, Expired) or _is_revision_too_large(error):
-                    _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
-                    self._revision = ""
-                    await self._back_off(None)
-                    continue
-                self._record_failure(error)
-                _log.warning(
-                    "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}
-                )
-                await self._back_off(error.retry_after if isinstance(error, TooManyRequests) else None)
+    async def _list_and_watch(self) -> None:
+        try:
+            if not self._revision:
+                await self.list()
+            await self.follow()
+        except ApiError as error:
+            if isinstance(error, Expired) or _is_revision_too_large(error):
+                _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
+                self._revision = ""
+                await self._back_off(None)
+                return
+            self._record_failure(error)
+            _log.warning("list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)})
+            await self._back_off(error.retry_after if isinstance(error, TooManyRequests) else None)
 
     def _record_failure(self, error: ApiError) -> None:
         self.failures += 1
@@ -185,7 +171,7 @@ class Informer:
         report_member(f"watch/{self.resource.group_resource}", self, reason)
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
-        if isinstance(self._client, HttpClient):  # it retries a 429 for seconds, which looks like a quiet watch
+        if isinstance(self._client, HttpClient):  # Wait until the watch is open: this client retries a 429 silently.
             return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._on_watch_opened)
         self._on_watch_opened()
         return self._client.stream(self._path, params=params, accept=self._accept)
@@ -245,8 +231,7 @@ class Informer:
 
 
 Handler = Callable[[str, Object, Object | None], None]
-"""(ADDED | MODIFIED | DELETED, the object, its previous state). A new list yields only the objects that have
-changed."""
+"""Gets ADDED, MODIFIED or DELETED, the object, and its previous state. A new list reports only what has changed."""
 
 
 class _ParsingSink(ABC):
@@ -336,15 +321,13 @@ class _ParsingSink(ABC):
 
 
 class ObjectSink(_ParsingSink):
-    """A sink that stores objects by (namespace, name) and calls a handler for each change. Suitable for some hundred
-    objects; use views in the core for more. objects: their dict class. keep: selects the parts to store, by default
-    everything."""
+    """Stores objects by (namespace, name) and calls a handler for each change. For thousands, use the core's views."""
 
     def __init__(
         self,
         handler: Handler | None = None,
-        objects: type[Object] = dict,
-        keep: Callable[[Object], Object] | None = None,
+        objects: type[Object] = dict,  # their dict class
+        keep: Callable[[Object], Object] | None = None,  # selects the parts to store; by default all
     ) -> None:
         super().__init__(objects)
         self.objects: dict[tuple[str, str], Object] = {}

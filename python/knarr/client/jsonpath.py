@@ -60,8 +60,7 @@ def format_result(value: Any) -> str:
 
 
 def normalize_path(text: str) -> str:
-    """A path as users write it for --sort-by or a column, in braces: `a.b`, `.a.b` and `{a.b}` are `{.a.b}`. Raises
-    PathError."""
+    """Turn `a.b`, `.a.b` or `{a.b}`, as users write them for --sort-by or a column, into `{.a.b}`. Raises PathError."""
     if not text:
         return text
     found = _RELAXED.fullmatch(text)

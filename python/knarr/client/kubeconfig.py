@@ -23,6 +23,7 @@ from knarr.client.kubeconfig_file import ConfigError as ConfigError
 from knarr.kits.objects import Object
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+_EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 
 
 class NoContextError(ConfigError):
@@ -35,36 +36,24 @@ class NoKubeconfigError(NoContextError):
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """How to connect to a server, and the credentials.
+    """How to connect to a server, and the credentials. Certificates and keys are PEM."""
 
-    servers: base URLs, tried in turn.
-    ca, certificate, key: PEM bytes, or empty (without a CA, the system's CAs are used).
-    token: bearer token; token_file has priority, and is read again when it changes.
-    basic: `user:password`.
-    exec: a credential plugin in the form that the core uses.
-    insecure: do not verify the server (only if the file says so).
-    proxy: `http://HOST:PORT` or `socks5://HOST:PORT`.
-    files: certificate and key files, if the kubeconfig refers to files; they are read again when they change.
-    headers: sent with every request.
-    ca_file: the file that `ca` came from, and its content then; unless `ca` was replaced, it is read again for each
-    connection.
-    """
-
-    servers: tuple[str, ...]
-    ca: bytes = b""
+    servers: tuple[str, ...]  # base URLs, tried in turn
+    ca: bytes = b""  # empty for the system's CAs
     certificate: bytes = b""
     key: bytes = field(default=b"", repr=False)
-    token: str = field(default="", repr=False)
-    token_file: str = ""
+    token: str = field(default="", repr=False)  # a bearer token
+    token_file: str = ""  # overrides `token`, and is read again when it changes
     server_name: str = ""
-    insecure: bool = False
+    insecure: bool = False  # do not verify the server's certificate
     namespace: str = "default"
-    basic: str = field(default="", repr=False)
-    exec: Object | None = field(default=None, repr=False)
-    proxy: str = ""
-    files: tuple[str, str] | None = None
-    headers: tuple[tuple[str, str], ...] = ()
+    basic: str = field(default="", repr=False)  # `user:password`
+    exec: Object | None = field(default=None, repr=False)  # a credential plugin, in the core's format
+    proxy: str = ""  # `http://HOST:PORT` or `socks5://HOST:PORT`
+    files: tuple[str, str] | None = None  # the files of certificate and key, which are read again when they change
+    headers: tuple[tuple[str, str], ...] = ()  # sent with every request
     ca_file: tuple[str, bytes] | None = field(default=None, repr=False, compare=False)
+    """The path and first content of the CA's file. Each connection reads it again, unless `ca` was replaced."""
 
     def with_headers(self, **headers: str) -> Connection:
         """The same connection with additional headers; `_` in a name becomes `-`."""
@@ -218,12 +207,9 @@ def _find_entry(merged: Object, section: str, name: str, where: str) -> Object:
     if name in known:
         found: Object = known[name]
         return found
-    raise ConfigError(f"{where}: {section} has no {name!r}{did_you_mean(name, known) or _format_names(known)}")
-
-
-def _format_names(known: Iterable[str]) -> str:
     names = ", ".join(known)
-    return f"; it has {names}" if names else ""
+    hint = did_you_mean(name, known) or (f"; it has {names}" if names else "")
+    raise ConfigError(f"{where}: {section} has no {name!r}{hint}")
 
 
 def _read_pem(section: Object, field_name: str) -> bytes:
@@ -250,20 +236,14 @@ def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:
     spec: Object = {"interactive": interactive}
     if given.get("provideClusterInfo"):
         ca = _read_pem(cluster, "certificate-authority")
+        extensions = (each for each in cluster.get("extensions") or [] if each.get("name") == _EXEC_EXTENSION)
         about = {
             "server": server,
             "tls-server-name": cluster.get("tls-server-name"),
             "insecure-skip-tls-verify": cluster.get("insecure-skip-tls-verify"),
             "certificate-authority-data": base64.b64encode(ca).decode() if ca else None,
             "proxy-url": cluster.get("proxy-url"),
-            "config": next(
-                (
-                    each.get("extension")
-                    for each in cluster.get("extensions") or []
-                    if each.get("name") == "client.authentication.k8s.io/exec"
-                ),
-                None,
-            ),
+            "config": next((each.get("extension") for each in extensions), None),
         }
         spec["cluster"] = {key: value for key, value in about.items() if value}
     command = given["command"]

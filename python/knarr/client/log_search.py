@@ -28,33 +28,24 @@ _NANOSECONDS_MAX: Final = (1 << 63) - 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogLine:
-    """One line, without its newline.
+    """One line, without its newline."""
 
-    timestamp: RFC 3339 with nanoseconds.
-    data: the exact bytes.
-    message: their text, with U+FFFD for invalid UTF-8.
-    attempt: the container's restart count.
-    workload, owners: `Kind/name`.
-    component: only in knarr's own logs, which have no pod.
-    truncated: the line was too long, and its end is missing.
-    """
-
-    timestamp: str
-    message: str
-    data: bytes
+    timestamp: str  # RFC 3339 with nanoseconds
+    message: str  # the text, with U+FFFD for invalid UTF-8
+    data: bytes  # the exact bytes
     node: str = ""
     namespace: str = ""
     pod: str = ""
     uid: str = ""
     container: str = ""
-    attempt: int = 0
+    attempt: int = 0  # the container's restart count
     image: str = ""
-    workload: str = ""
-    owners: tuple[str, ...] = ()
+    workload: str = ""  # `Kind/name`
+    owners: tuple[str, ...] = ()  # each as `Kind/name`
     labels: Mapping[str, str] = field(default_factory=dict)
-    component: str = ""
+    component: str = ""  # set only in knarr's own logs, which have no pod
     stream: str = ""
-    truncated: bool = False
+    truncated: bool = False  # the line was too long, and its end is missing
 
     @property
     def time(self) -> datetime:

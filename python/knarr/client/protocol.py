@@ -14,8 +14,6 @@ from urllib.parse import quote
 
 from knarr.kits.objects import Object as Object
 
-"""An API object or list, as in JSON."""
-
 PatchBody = dict[str, Any] | list[Any]
 PatchType = Literal["json", "merge", "strategic"]
 Params = Mapping[str, str]
@@ -91,7 +89,6 @@ class Client(Protocol):
     ) -> Object:
         """The complete list object, with `items` and the `metadata.resourceVersion` to watch from. One request;
         `params` may contain limit etc."""
-        ...
 
     def watch(
         self,
@@ -107,19 +104,16 @@ class Client(Protocol):
     ) -> AsyncIterator[WatchEvent]:
         """Events until the server ends the watch (timeout_seconds: the requested duration). Raises Expired if the
         revision is too old."""
-        ...
 
     async def create(
         self, resource: Resource, body: Object, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> Object:
         """POST. With name and subresource: `pods/NAME/binding`, `serviceaccounts/NAME/token`."""
-        ...
 
     async def update(
         self, resource: Resource, name: str, body: Object, namespace: str = "", *, subresource: str = ""
     ) -> Object:
         """PUT. A resourceVersion or uid in the body is a precondition."""
-        ...
 
     async def patch(
         self,
@@ -144,7 +138,6 @@ class Client(Protocol):
         subresource: str = "",
     ) -> Object:
         """Server-side apply."""
-        ...
 
     async def delete(
         self,
@@ -157,7 +150,6 @@ class Client(Protocol):
         preconditions: Preconditions | None = None,
     ) -> Object:
         """Returns the object that is being deleted, or a Status."""
-        ...
 
     async def request(
         self,
@@ -171,12 +163,10 @@ class Client(Protocol):
         timeout_seconds: float | None = None,
     ) -> bytes:
         """A request to any path, with bytes in both directions."""
-        ...
 
     def stream(
         self, path: str, *, params: Params | None = None, accept: str = "application/json"
     ) -> AsyncIterator[bytes]:
         """A GET whose body is read as it arrives (watches, logs), in chunks of any size."""
-        ...
 
     async def close(self) -> None: ...

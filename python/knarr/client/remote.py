@@ -78,10 +78,12 @@ async def open_session(
 
 def exit_code(status: bytes) -> int:
     """Interpret the Status on the error channel. Raises CommandFailed if the command could not be run."""
-    said = json.loads(status)
-    if said.get("status") == "Success":
+    result = json.loads(status)
+    if result.get("status") == "Success":
         return 0
-    for cause in (said.get("details") or {}).get("causes") or []:
+    for cause in (result.get("details") or {}).get("causes") or []:
         if cause.get("reason") == "ExitCode":
             return int(cause["message"])
-    raise CommandFailed(int(said.get("code") or 500), said.get("reason") or "", said.get("message") or "it failed")
+    raise CommandFailed(
+        int(result.get("code") or 500), result.get("reason") or "", result.get("message") or "it failed"
+    )

@@ -29,8 +29,6 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-conne
 
 
 class _Credentials(NamedTuple):
-    """The user's credentials, from the kubeconfig or a credential plugin."""
-
     token: str
     certificate: str  # with its key, as PEM, or ""
     expires: datetime | None
@@ -76,7 +74,7 @@ class Tunnel:
         self._keepalive_seconds = min(ceil(keepalive_seconds), _KEEPALIVE_SECONDS_MAX)
         self._server = urlsplit(connection.servers[0])
         self._login: _Credentials | None = None
-        self._turn = asyncio.Lock()  # a plugin that asks for a password must not run twice
+        self._login_lock = asyncio.Lock()  # a plugin that asks for a password must not run twice
 
     @property
     def host(self) -> str:
@@ -89,7 +87,7 @@ class Tunnel:
 
     async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, list[tuple[str, str]]]:
         """A connection, and the headers that identify the user. Raises OSError and ConfigError."""
-        async with self._turn:
+        async with self._login_lock:
             login = await asyncio.to_thread(self._load_credentials)
         secure = self._server.scheme != "http"
         reader, writer = await asyncio.open_connection(

@@ -18,7 +18,6 @@ T = TypeVar("T")
 class Wire(Protocol):
     async def do(self, method: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Call a method of the core and wait for its result."""
-        ...
 
     async def sleep(self, seconds: float) -> None: ...
 

@@ -17,7 +17,7 @@ from knarr.client.watch import changes
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.values import selector_text
 
-#: The annotation that names a pod's most interesting container.
+#: The annotation that names the container to use if the user names none.
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 _OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")
 
@@ -160,11 +160,8 @@ def _creation_time(pod: Object) -> float:
 def _ready_since(pod: Object) -> float | None:
     for condition in (pod.get("status") or {}).get("conditions") or []:
         if condition["type"] == "Ready" and condition["status"] == "True":
-            return (
-                seconds_or_zero(condition["lastTransitionTime"])
-                if condition.get("lastTransitionTime")
-                else float("inf")
-            )
+            since = condition.get("lastTransitionTime")
+            return seconds_or_zero(since) if since else float("inf")
     return None
 
 

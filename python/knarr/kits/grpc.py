@@ -17,15 +17,14 @@ Metadata = Sequence[tuple[str, str]]
 
 
 class Service:
-    """One service over one channel: `await service.call("Version", request)`. translate: makes the exception that all
-    calls raise. metadata(): the headers of each call."""
+    """One service over one channel: `await service.call("Version", request)`."""
 
     def __init__(
         self,
         channel: grpc.aio.Channel,
         descriptor: ServiceDescriptor,
-        translate: Callable[[grpc.aio.AioRpcError], Exception],
-        metadata: Callable[[], Metadata] = tuple,
+        translate: Callable[[grpc.aio.AioRpcError], Exception],  # makes the exception for a failed call
+        metadata: Callable[[], Metadata] = tuple,  # returns the headers of each call
     ) -> None:
         self._channel = channel
         self._descriptor = descriptor
@@ -37,29 +36,22 @@ class Service:
         """Make a unary call, and return the response."""
         callable_ = self._unary.get(method)
         if callable_ is None:
-            path, serialize, parse = self._resolve_method(method)
-            callable_ = self._channel.unary_unary(path, request_serializer=serialize, response_deserializer=parse)
-            self._unary[method] = callable_
+            callable_ = self._unary[method] = self._bind_method(self._channel.unary_unary, method)
         try:
             return await callable_(request, timeout=timeout_seconds, metadata=tuple(self._metadata()))
         except grpc.aio.AioRpcError as error:
             raise self._translate(error) from None
 
-    async def stream(self, method: str, request: Any) -> AsyncIterator[Any]:
+    def stream(self, method: str, request: Any) -> AsyncIterator[Any]:
         """Messages until the server ends the stream."""
-        path, serialize, parse = self._resolve_method(method)
-        make = self._channel.unary_stream(path, request_serializer=serialize, response_deserializer=parse)
-        async for message in self._read(make(request, metadata=tuple(self._metadata()))):
-            yield message
+        return self._read_stream(self._channel.unary_stream, method, request)
 
-    async def exchange(self, method: str, requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
+    def exchange(self, method: str, requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
         """Messages until the server ends the stream, while `requests` are sent."""
-        path, serialize, parse = self._resolve_method(method)
-        make = self._channel.stream_stream(path, request_serializer=serialize, response_deserializer=parse)
-        async for message in self._read(make(requests, metadata=tuple(self._metadata()))):
-            yield message
+        return self._read_stream(self._channel.stream_stream, method, requests)
 
-    async def _read(self, call: Any) -> AsyncIterator[Any]:
+    async def _read_stream(self, call_type: Callable[..., Any], method: str, request: Any) -> AsyncIterator[Any]:
+        call = self._bind_method(call_type, method)(request, metadata=tuple(self._metadata()))
         try:
             async for message in call:
                 yield message
@@ -68,10 +60,9 @@ class Service:
         finally:
             call.cancel()
 
-    def _resolve_method(self, name: str) -> tuple[str, Any, Any]:
-        method = self._descriptor.methods_by_name[name]
-        answer: Any = GetMessageClass(method.output_type)
-        return f"/{self._descriptor.full_name}/{name}", lambda m: m.SerializeToString(), answer.FromString
+    def _bind_method(self, call_type: Callable[..., Any], name: str) -> Any:
+        response: Any = GetMessageClass(self._descriptor.methods_by_name[name].output_type)
+        return call_type(f"/{self._descriptor.full_name}/{name}", lambda m: m.SerializeToString(), response.FromString)
 
 
 def code_name(error: grpc.aio.AioRpcError) -> str:

@@ -28,10 +28,10 @@ class Archive:
         machine = machine or platform.machine()
         self._architecture = ARCHITECTURES.get(machine, machine)
 
-    def _add_blob(self, data: bytes) -> dict[str, object]:
+    def _add_blob(self, kind: str, data: bytes) -> dict[str, object]:
         digest = hashlib.sha256(data).hexdigest()
         self._blobs[digest] = data
-        return {"digest": f"sha256:{digest}", "size": len(data)}
+        return {"mediaType": f"application/vnd.oci.image.{kind}", "digest": f"sha256:{digest}", "size": len(data)}
 
     def layer(self, fill: Callable[[tarfile.TarFile], None]) -> tuple[dict[str, object], str]:
         """(descriptor, diff id) of a layer with the files that `fill` adds."""
@@ -39,10 +39,7 @@ class Archive:
         with tarfile.open(fileobj=raw, mode="w") as tar:
             fill(tar)
         data = raw.getvalue()
-        descriptor = {
-            "mediaType": "application/vnd.oci.image.layer.v1.tar+gzip",
-            **self._add_blob(gzip.compress(data, 6, mtime=0)),
-        }
+        descriptor = self._add_blob("layer.v1.tar+gzip", gzip.compress(data, 6, mtime=0))
         return descriptor, f"sha256:{hashlib.sha256(data).hexdigest()}"
 
     def image(self, name: str, layers: Sequence[tuple[dict[str, object], str]], **config: object) -> None:
@@ -57,10 +54,7 @@ class Archive:
         manifest = {
             "schemaVersion": 2,
             "mediaType": "application/vnd.oci.image.manifest.v1+json",
-            "config": {
-                "mediaType": "application/vnd.oci.image.config.v1+json",
-                **self._add_blob(json.dumps(document, sort_keys=True).encode()),
-            },
+            "config": self._add_blob("config.v1+json", json.dumps(document, sort_keys=True).encode()),
             "layers": [descriptor for descriptor, _ in layers],
         }
         self._saved.append(
@@ -71,14 +65,8 @@ class Archive:
             }
         )
         names = {"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name}
-        self._index.append(
-            {
-                "mediaType": "application/vnd.oci.image.manifest.v1+json",
-                **self._add_blob(json.dumps(manifest, sort_keys=True).encode()),
-                "platform": target,
-                "annotations": names,
-            }
-        )
+        descriptor = self._add_blob("manifest.v1+json", json.dumps(manifest, sort_keys=True).encode())
+        self._index.append(descriptor | {"platform": target, "annotations": names})
 
     def write(self, path: Path) -> None:
         index = {

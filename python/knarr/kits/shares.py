@@ -23,6 +23,10 @@ TENANT: ContextVar[str] = ContextVar("tenant", default="")
 """The tenant of the current task. "" is the process itself, which has a share on top of a pool's size."""
 
 
+def _or_current(tenant: str | None) -> str:
+    return TENANT.get() if tenant is None else tenant
+
+
 class _Queues(Generic[T]):
     """Picks the next item from the tenant with the fewest running items. Tied tenants take turns."""
 
@@ -63,7 +67,7 @@ class FairSlots:
     @asynccontextmanager
     async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
         """Hold a slot of this tenant, or by default of the current task's."""
-        tenant = TENANT.get() if tenant is None else tenant
+        tenant = _or_current(tenant)
         granted = asyncio.get_running_loop().create_future()
         self._queues.put(tenant, granted)
         self._grant()
@@ -95,9 +99,13 @@ class FairThreads(ThreadPoolExecutor):
         self._queues_lock = threading.Lock()
 
     def submit(self, work: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        return self.submit_for(TENANT.get(), partial(work, *arguments, **keywords))
+
+    def submit_for(self, tenant: str, work: Callable[[], T]) -> Future[T]:
+        """Run `work` in this tenant's share. With a share of 1, a tenant's calls run in order."""
         result: Future[T] = Future()
         with self._queues_lock:
-            self._queues.put(TENANT.get(), (result, partial(work, *arguments, **keywords)))
+            self._queues.put(tenant, (result, work))
             started = self._queues.start()
         if started is not None:
             super().submit(self._run, started)
@@ -122,21 +130,21 @@ class FairRate:
     def __init__(self, per_second: float, burst: float, clock: Callable[[], float] = time.monotonic) -> None:
         self._per_second, self._burst_seconds, self._clock = per_second, burst / per_second, clock
         self._full_at: dict[str, float] = {}
-        self._lines = FairSlots(size=1 << 30, share=1)
+        self._waiters = FairSlots(size=1 << 30, share=1)
 
-    def charge(self, cost: float) -> None:
-        tenant, now = TENANT.get(), self._clock()
+    def charge(self, cost: float, tenant: str | None = None) -> None:
+        tenant, now = _or_current(tenant), self._clock()
         if tenant not in self._full_at:
             self._full_at = {each: at for each, at in self._full_at.items() if at > now}
         self._full_at[tenant] = max(self._full_at.get(tenant, now), now) + cost / self._per_second
 
-    def delay(self) -> float:
-        """Seconds until the current tenant is out of debt."""
-        return max(self._full_at.get(TENANT.get(), 0.0) - self._burst_seconds - self._clock(), 0.0)
+    def delay(self, tenant: str | None = None) -> float:
+        """Seconds until the tenant is out of debt."""
+        return max(self._full_at.get(_or_current(tenant), 0.0) - self._burst_seconds - self._clock(), 0.0)
 
     async def wait(self) -> None:
         """Wait until the tenant is out of debt. Its tasks continue in order, at most one per event loop iteration."""
-        async with self._lines.hold():
+        async with self._waiters.hold():
             await asyncio.sleep(self.delay())
 
     @asynccontextmanager

@@ -58,7 +58,7 @@ class TaskSet:
 
 
 class Latch:
-    """An event that can be set any number of times, and that one task waits for: many causes, one wake-up."""
+    """An event that wakes one task once, however often it was set."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()

@@ -20,8 +20,6 @@ _REPLACED = (FileNotFoundError, NotADirectoryError)
 
 
 class Entry(NamedTuple):
-    """An entry of a directory tree."""
-
     parent: int  # a descriptor of its directory, valid until the walk continues
     name: str
     status: os.stat_result

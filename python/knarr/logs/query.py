@@ -33,26 +33,22 @@ _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
 
 @dataclass(frozen=True, kw_only=True)
 class LogQuery:
-    """The filters of a log search. An empty field matches everything.
-
-    workload: Kind/name of an owner of the pod. system: knarr's own logs instead of containers'; component: one of them.
-    since (inclusive), until (exclusive): Unix nanoseconds. tail: only the last N lines. limit: at most N lines.
-    """
+    """The filters of a log search. An empty field matches everything."""
 
     namespace: str = ""
     pod: str = ""
     container: str = ""
     label_selector: str = ""
-    workload: str = ""
+    workload: str = ""  # `Kind/name` of an owner of the pod
     node: str = ""
-    system: bool = False
-    component: str = ""
+    system: bool = False  # search knarr's own logs instead of the containers'
+    component: str = ""  # one of COMPONENTS
     grep: str = ""
     where: tuple[str, ...] = ()
-    since: int | None = None
-    until: int | None = None
-    tail: int | None = None
-    limit: int | None = None
+    since: int | None = None  # Unix nanoseconds, inclusive
+    until: int | None = None  # Unix nanoseconds, exclusive
+    tail: int | None = None  # only the last N lines
+    limit: int | None = None  # at most N lines
     follow: bool = False
 
     @staticmethod

@@ -16,18 +16,15 @@ OPTIONS = (*FILE_OPTIONS, "tag")
 
 @dataclass(frozen=True)
 class LogEndpoint:
-    """A server that receives logs. Credentials are only in the files, so an endpoint can be shown and passed on.
-
-    headers_file: lines of `Name: value`. basic_auth_file: `USER:PASSWORD`. tag: that of Fluentd's events.
-    """
+    """A server that receives logs. Credentials are only in the files, so an endpoint can be shown and passed on."""
 
     url: str
     ca_file: str = ""
     cert_file: str = ""
     key_file: str = ""
-    headers_file: str = ""
-    basic_auth_file: str = ""
-    tag: str = ""
+    headers_file: str = ""  # has lines of `Name: value`
+    basic_auth_file: str = ""  # has `USER:PASSWORD`
+    tag: str = ""  # the tag of Fluentd's events
 
     @staticmethod
     def parse(text: str, directory: str = "") -> LogEndpoint:
@@ -96,10 +93,8 @@ def normalize_url(text: str) -> str:
 
 @dataclass(frozen=True)
 class LogSettings:
-    """Log settings. max_age_seconds, max_bytes: a node's retention. store: a VictoriaLogs that serves searches."""
-
     collect: bool = True
-    max_age_seconds: int = 7 * 24 * 3600
-    max_bytes: int = 2 << 30
-    store: LogEndpoint | None = None
+    max_age_seconds: int = 7 * 24 * 3600  # how long a node keeps lines
+    max_bytes: int = 2 << 30  # the size limit of a node's store
+    store: LogEndpoint | None = None  # a VictoriaLogs that serves searches
     forward: tuple[LogEndpoint, ...] = ()

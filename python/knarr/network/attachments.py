@@ -28,18 +28,17 @@ class LocalPod(NamedTuple):
 
 
 class Attachment(NamedTuple):
-    """A pod's connection to the bridge. link: the node's end of the veth pair. mac, netns: the pod's end.
-    gateway: the bridge's address. port_mappings, result: in the CNI plugins' format."""
+    """A pod's connection to the bridge."""
 
     sandbox_id: str
-    link: str
-    mac: str
+    link: str  # the node's end of the veth pair
+    mac: str  # the MAC address of the pod's end
     netns: str
     address: str
-    gateway: IPv4Interface
+    gateway: IPv4Interface  # the bridge's address
     bridge_mac: str
-    port_mappings: list[Object]
-    result: Object
+    port_mappings: list[Object]  # in the CNI plugins' format
+    result: Object  # the output of the CNI plugins
 
 
 def parse_attachment(sandbox_id: str, record: Object) -> Attachment:

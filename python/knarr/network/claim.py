@@ -68,19 +68,17 @@ class OwnerMark:
 
 @dataclass(frozen=True)
 class NamespaceState:
-    """The state of a namespace. bound: an agent is running in it. data: the mark's directory contains a cluster. used:
-    pods are attached to the bridge. empty: there is neither link nor bridge."""
+    """The signs of a node in a network namespace."""
 
     mark: OwnerMark | None = None
-    bound: bool = False
-    data: bool = False
-    used: bool = False
-    empty: bool = True
+    bound: bool = False  # an agent holds the socket
+    data: bool = False  # the mark's directory contains a cluster
+    used: bool = False  # pods are attached to the bridge
+    empty: bool = True  # neither the DNS link nor the bridge exists
 
 
 def check_ownership(found: NamespaceState, node: str, bridge: str) -> bool:
-    """Whether the namespace already belongs to this node; False if it is free. Raises ClaimError if another node uses
-    it."""
+    """Whether this node already owns the namespace; False if it is free. Raises ClaimError if it is taken."""
     mark, elsewhere = found.mark, "or run this one in another network namespace"
     if mark is None:
         if found.bound:
@@ -123,8 +121,7 @@ def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceSt
 
 
 def is_agent_socket_bound() -> bool:
-    """Whether an agent is running in the namespace. Source: proc_net_unix: `@` stands for the NUL of an abstract
-    name."""
+    """Whether an agent is running in the namespace. /proc shows the leading NUL of an abstract socket as `@`."""
     rows = Path("/proc/thread-self/net/unix").read_text(errors="replace").splitlines()
     return any(row.endswith(f" @{SOCKET}") for row in rows)
 
@@ -145,8 +142,7 @@ def check_available(node: str, bridge: str, holds_cluster: Callable[[str], bool]
 def claim_namespace(
     mark: OwnerMark, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]
 ) -> Iterator[None]:
-    """Mark the current thread's namespace as this node's; the alias remains after the process ends. Raises ClaimError,
-    OSError."""
+    """Mark this thread's namespace as the node's. The mark outlives the process. Raises ClaimError, OSError."""
     with hold_socket():
         # the bound socket is this process's own
         found = replace(read_state(bridge, holds_cluster), bound=False)

@@ -60,8 +60,7 @@ class DnsTable(Table):
 
 
 class ClusterDns:
-    """Serves the names below `domain` at `address`. stub_domains: the servers of other domains. Implements
-    `service_state.DnsRecords`."""
+    """Serves the names below `domain` at `address`. Implements `service_state.DnsRecords`."""
 
     def __init__(
         self, domain: str, resolv_conf: Path, address: str, nft: Nft, stub_domains: StubDomains | None = None
@@ -135,8 +134,7 @@ Ports = tuple[tuple[str, str, int], ...]
 
 
 def named_endpoints(service: Service, backends: Backends) -> list[tuple[str, str, Ports]]:
-    """(address, hostname, ports) of the endpoints that have DNS names: the ready ones, or all if the Service publishes
-    not-ready addresses."""
+    """Return (address, hostname, ports) of each endpoint that gets a DNS name."""
     return [
         (endpoint.address, endpoint.hostname, each.ports)
         for _, each in sorted(backends.slices.items())

@@ -25,7 +25,7 @@ same holds for a LoadBalancer if it has an endpoint on this node.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from hashlib import sha256
@@ -33,7 +33,7 @@ from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
-from knarr.network.merging import Change, MergedMaps, Owner, compare, merge
+from knarr.network.merging import Change, MergedMaps, Owner, compare
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable_endpoints
 
 # nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
@@ -63,7 +63,6 @@ class Chain(Protocol):
     def name(self) -> str: ...
     def rules(self) -> list[str]:
         """Return the chain's rules in nftables syntax."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,14 +214,13 @@ def service_elements(
 
 
 class PortTargets(NamedTuple):
-    """The endpoints of a Service port. serving: those that keep their UDP flows. here: those for external clients,
-    if they differ."""
+    """The endpoints of a Service port."""
 
     service: Service
-    chosen: Endpoints
-    serving: Endpoints
-    here: Endpoints | None = None
-    first: int = FIRST
+    chosen: Endpoints  # they get new connections
+    serving: Endpoints  # they keep their UDP flows
+    here: Endpoints | None = None  # the local endpoints, if external clients get only these
+    first: int = FIRST  # the lowest endpoint number
 
 
 def add_port(made: Elements, name: str, key: str, draw: PortTargets) -> bool:
@@ -297,11 +295,6 @@ def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoi
     else:
         numbering.pop(key, None)
     return order
-
-
-def merge_elements(parts: Sequence[Elements]) -> Elements:
-    """The elements of all parts, from scratch. If two claim the same key, the first in the given order gets it."""
-    return Elements(merge(part.maps for part in parts), {chain for part in parts for chain in part.chains})
 
 
 @dataclass(slots=True)

@@ -14,6 +14,7 @@ import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from dataclasses import replace
 from functools import cache, cached_property, partial
 
@@ -141,11 +142,13 @@ class Nft:
 
 def probe() -> None:
     """Check that library and kernel accept the table of Services, without changing anything. Raises NftError."""
-    nft = Nft()
-    try:
-        nft.run("\n".join(base("192.0.2.0/24")), dry_run=True)
-    finally:
-        nft.close()
+    run_once("\n".join(base("192.0.2.0/24")), dry_run=True)
+
+
+def run_once(commands: str, dry_run: bool = False) -> str:
+    """Like `Nft.run`, in the current thread's network namespace."""
+    with closing(Nft()) as nft:
+        return nft.run(commands, dry_run)
 
 
 class Table(ABC):
@@ -419,22 +422,16 @@ def render_commands(changes: Difference, table: str = f"ip {TABLE}") -> list[str
     for chain in changes.chains:
         name = chain.name  # Compute it once: it may be a hash of all the rules.
         commands += [f"add rule {table} {name} {rule}" for rule in chain.rules()]
-    for name, keys in group_by_map((name, key) for name, key in changes.delete):
-        commands += element_commands("delete", table, name, keys)
-    for name, entries in group_by_map((name, f"{key} : {value}" if value else key) for name, key, value in changes.add):
-        commands += element_commands("add", table, name, entries)
-    return commands
+    added = ((name, f"{key} : {value}" if value else key) for name, key, value in changes.add)
+    return commands + element_commands("delete", table, changes.delete) + element_commands("add", table, added)
 
 
-def group_by_map(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, list[str]]]:
-    by_name: dict[str, list[str]] = {}
-    for name, text in pairs:
-        by_name.setdefault(name, []).append(text)
-    return list(by_name.items())
-
-
-def element_commands(verb: str, table: str, name: str, entries: list[str]) -> list[str]:
+def element_commands(verb: str, table: str, elements: Iterable[tuple[str, str]]) -> list[str]:
+    by_map: dict[str, list[str]] = {}
+    for name, text in elements:
+        by_map.setdefault(name, []).append(text)
     return [
         f"{verb} element {table} {name} {{ {', '.join(entries[i : i + ELEMENTS_PER_COMMAND])} }}"
+        for name, entries in by_map.items()
         for i in range(0, len(entries), ELEMENTS_PER_COMMAND)
     ]

@@ -37,8 +37,7 @@ __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 
 @dataclass(frozen=True, kw_only=True)
 class NetworkConfig:
-    """The fields mean the same as in the agent's configuration. dns_address: the Service address at which this node
-    answers DNS queries; "" if pods do that. api_address: that of the Service `kubernetes`."""
+    """The network's part of the agent's configuration."""
 
     node_name: str
     cluster_cidr: str
@@ -49,20 +48,15 @@ class NetworkConfig:
     resolv_conf: Path
     cni_dir: Path
     cni_bin_dirs: tuple[str, ...]
-    dns_address: str = ""
-    api_address: str = ""
+    dns_address: str = ""  # the cluster IP at which this node answers DNS queries; "" if pods answer them
+    api_address: str = ""  # the cluster IP of the Service `kubernetes`
     dns_stub_domains: dns.StubDomains = field(default_factory=dict)
     cluster_ports: tuple[int, ...] = ()
     cluster_servers: tuple[tuple[str, int], ...] = ()
 
 
 class NodeNetwork:
-    """Runs the network's tasks. The attribute cluster_cidr has the ranges of all pods, including added ones.
-
-    pod_cidrs: returns this node's ranges.
-    pods: returns its pods with a running sandbox.
-    host_ports: returns the Pod for each hostPort.
-    """
+    """Runs the network's tasks. The attribute cluster_cidr has the ranges of all pods, including added ones."""
 
     def __init__(
         self,
@@ -70,10 +64,10 @@ class NodeNetwork:
         client: Client,
         *,
         record: Record,
-        pod_cidrs: Callable[[], Sequence[str]],
-        pods: Callable[[], Iterable[LocalPod]],
+        pod_cidrs: Callable[[], Sequence[str]],  # returns this node's ranges
+        pods: Callable[[], Iterable[LocalPod]],  # returns the pods with a running sandbox
         own_node: Callable[[], Mapping[str, Any]] = dict,
-        host_ports: Callable[[], Mapping[Socket, Object]] = dict,
+        host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
     ) -> None:
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
@@ -119,8 +113,9 @@ class NodeNetwork:
             def start(name: str, run: Callable[[], Awaitable[None]], critical: bool = True) -> None:
                 tasks.create_task(supervise(name, run, critical=critical))
 
+            configure_kernel = partial(asyncio.to_thread, kernel.configure)
             # Not critical with an external runtime, whose network may have no bridge.
-            start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
+            start("kernel-settings", partial(reconcile, configure_kernel, kernel.HINT), critical=own_network)
             start("node-addresses", self._routes.nodes.informer.run)
             start("pod-ranges", self._ranges.informer.run)
             # Wait for the added ranges, or the other tasks would remove their existing routes and rules.
@@ -154,9 +149,6 @@ class NodeNetwork:
     async def _run_proxy(self) -> None:
         await self._routes.nodes.informer.synced.wait()  # Otherwise the proxy could take other nodes' ports.
         await self._proxy.run()
-
-    async def _configure_kernel(self) -> None:
-        await asyncio.to_thread(kernel.configure)
 
     async def _open_firewall(self) -> None:
         config, cluster_cidr = self._config, self.cluster_cidr

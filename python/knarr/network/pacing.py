@@ -9,9 +9,8 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from contextvars import Context
 
-from knarr.kits.shares import TENANT, FairRate
+from knarr.kits.shares import FairRate
 
 CPU_SHARE = 0.1
 BURST_CPU_SECONDS = 2.0
@@ -32,11 +31,11 @@ class Pacer:
 
     def delay(self, namespace: str) -> float:
         """Return the seconds until the namespace may continue."""
-        return _tenant_context(namespace).run(self._rate.delay)
+        return self._rate.delay(namespace)
 
     def charge(self, namespace: str, cpu_seconds: float) -> None:
         self.charged_seconds += cpu_seconds
-        _tenant_context(namespace).run(self._rate.charge, cpu_seconds)
+        self._rate.charge(cpu_seconds, namespace)
 
     @contextmanager
     def charging(self, namespace: str) -> Iterator[None]:
@@ -54,12 +53,6 @@ class Pacer:
             yield
             began = self._cpu_clock()
         self.charge(namespace, used + self._cpu_clock() - began)
-
-
-def _tenant_context(namespace: str) -> Context:
-    context = Context()
-    context.run(TENANT.set, namespace)
-    return context
 
 
 class ResumeTimer:

@@ -3,10 +3,12 @@ stops, so that connections survive a restart."""
 
 from __future__ import annotations
 
+from contextlib import closing
+
 from knarr.network import firewall
 from knarr.network.connection_shares import ConnectionTable
 from knarr.network.dns import DnsTable
-from knarr.network.linux.links import remove_link
+from knarr.network.linux.links import LINK, ip
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
 from knarr.network.pod_routes import routing
 from knarr.network.policy.port_guard import PortGuardTable
@@ -14,12 +16,9 @@ from knarr.network.policy.port_guard import PortGuardTable
 
 def remove_network() -> None:
     """Delete tables, routes and links of this network namespace. Idempotent. Raises OSError, NftError."""
-    nft = Nft()
-    try:
+    with closing(Nft()) as nft:
         for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable, ConnectionTable):
             nft.remove(f"{table.family} {table.name}")
-    finally:
-        nft.close()
     firewall.remove()
     routing.remove()
-    remove_link()
+    ip("link", "del", LINK, tolerate="Cannot find device")

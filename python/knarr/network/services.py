@@ -34,12 +34,10 @@ NO_ADDRESSES: frozenset[str] = frozenset()
 
 @dataclass(frozen=True, slots=True)
 class ServicePort:
-    """One port of a Service. protocol: tcp, udp or sctp. node_port: 0 for none."""
-
     name: str
-    protocol: str
+    protocol: str  # tcp, udp or sctp
     port: int
-    node_port: int = 0
+    node_port: int = 0  # 0 for none
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,28 +85,27 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One endpoint address of a Service. local: on this node. zones, for_this_node: its topology hints, which
-    are empty and None if it has none."""
+    """One endpoint address of a Service."""
 
     address: str
     hostname: str = ""
     ready: bool = True
     serving: bool = True
     terminating: bool = False
-    local: bool = False
-    zones: tuple[str, ...] = ()
-    for_this_node: bool | None = None
+    local: bool = False  # it is on this node
+    zones: tuple[str, ...] = ()  # the zones in its topology hints
+    for_this_node: bool | None = None  # whether its hints name this node; None if they name no node
 
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """One EndpointSlice: port numbers by (name, protocol), and endpoints. service: "" if it names none."""
+    """One EndpointSlice."""
 
     namespace: str
     name: str
-    service: str
+    service: str  # "" if it names none
     family: int
-    ports: tuple[tuple[str, str, int], ...] = ()
+    ports: tuple[tuple[str, str, int], ...] = ()  # name, protocol and number
     endpoints: tuple[Endpoint, ...] = ()
     numbers: dict[tuple[str, str], int] = field(init=False, compare=False, repr=False)
 
@@ -146,7 +143,6 @@ class Backends:
 
 
 def parse_service(item: Object, warn: Warn = ignore) -> Service:
-    """Parse a Service object."""
     meta, spec = item["metadata"], item.get("spec", {})
     kind = spec.get("type", "ClusterIP")
     cluster = spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])
@@ -219,8 +215,7 @@ def parse_service_port(port: Object) -> ServicePort:
 
 
 def parse_slice(item: Object, node: str, warn: Warn = ignore) -> Slice:
-    """Parse an EndpointSlice object. node: this node's name. Missing conditions have Kubernetes' defaults: ready and
-    serving."""
+    """Parse an EndpointSlice for the given node. An endpoint without conditions is ready and serving."""
     meta = item["metadata"]
     service = (meta.get("labels") or {}).get(SERVICE_NAME, "")
     family = {"IPv4": 4, "IPv6": 6}.get(item.get("addressType", "IPv4"), 0)

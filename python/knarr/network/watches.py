@@ -6,8 +6,9 @@ import logging
 import marshal
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
+from typing import Any
 
 from knarr.client import Client, Informer, Resource
 from knarr.client.events import Event
@@ -36,28 +37,20 @@ def pod_warning(pod: Object, reason: str, message: str) -> Event:
 
 
 class Watch:
-    """One watched resource. Its informer keeps its position, so a restarted task goes on where it failed.
-
-    put: takes a new or changed object. Unless it returns False (no relevant change), the latch `changed` is set.
-    pacer: delays the objects of a namespace that has used up its time.
-    The other arguments are the informer's. The objects are not stored: `put` keeps what it needs.
-    """
+    """Passes a resource's objects to `put` without storing them. A restarted task resumes where it failed."""
 
     def __init__(
         self,
         client: Client,
         resource: Resource,
         record: Record,
-        changed: Latch,
+        changed: Latch,  # set after each call of `put` or `remove` that does not return False
         put: Callable[[Object, Warn], object],
         remove: Callable[[Key], object],
         *,
-        namespace: str = "",
-        label_selector: str = "",
-        field_selector: str = "",
-        changed_fields: Sequence[str] = (),
-        pacer: Pacer | None = None,
+        pacer: Pacer | None = None,  # delays the objects of a namespace that has used up its time
         limit: CopyLimit | None = None,
+        **selection: Any,  # the informer's namespace, selectors and changed_fields
     ) -> None:
         self._limit = limit
         self._pacer = pacer or Pacer()
@@ -69,17 +62,7 @@ class Watch:
         self._warnings: dict[Key, list[str]] = {}
         self._conflicts: dict[Key, str] = {}
         self.sink = VersionSink(self._handle if pacer is None else self._handle_or_delay)
-        self.informer = Informer(
-            client,
-            resource,
-            self.sink,
-            namespace=namespace,
-            label_selector=label_selector,
-            field_selector=field_selector,
-            changed_fields=changed_fields,
-            on_error_change=changed.set,
-            paced=True,
-        )
+        self.informer = Informer(client, resource, self.sink, on_error_change=changed.set, paced=True, **selection)
 
     async def wait_listed(self) -> None:
         """Wait until all objects of the first list have been passed to `put`."""

@@ -3,6 +3,12 @@
 from __future__ import annotations
 
 from knarr.network.elements import Chain, DesiredState, Elements, difference
+from knarr.network.merging import merge
+
+
+def merge_elements(parts: list[Elements]) -> Elements:
+    """The elements of all parts, from scratch. If two claim the same key, the first gets it."""
+    return Elements(merge(part.maps for part in parts), {chain for part in parts for chain in part.chains})
 
 
 class KernelModel:

@@ -19,7 +19,6 @@ from knarr.network.elements import (
     affinity_ids,
     assign_numbers,
     difference,
-    merge_elements,
     service_elements,
 )
 from knarr.network.linux import conntrack
@@ -35,6 +34,8 @@ from knarr.network.services import (
     parse_slice,
     usable_endpoints,
 )
+
+from tests.unit.network.kernel_model import merge_elements
 
 HTTP = ServicePort("http", "tcp", 80)
 
@@ -187,9 +188,9 @@ def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str,
     state = State("here")
     state.put_service(item | {"spec": {"clusterIP": "10.96.0.5", "ports": item["ports"]}}, print)
     state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints), unready]}, print)
-    state.settle(None)
+    state.sync_all(None)
     state.set_zone(zone)
-    assert sorted(state.settle(None).whole().maps["endpoints"].values()) == [
+    assert sorted(state.sync_all(None).whole().maps["endpoints"].values()) == [
         f"10.0.0.{number} . 80" for number in chosen
     ]
 

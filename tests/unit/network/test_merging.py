@@ -69,10 +69,10 @@ def test_services_that_changed_in_any_order_have_the_elements_of_a_fresh_start(r
         for kind, name, content in changes:
             change(state, kind, name, content)
             final[kind, name] = content
-        kernel.follow(state.settle(None))
+        kernel.follow(state.sync_all(None))
         # Only the order of the endpoints depends on the history.
         fresh = State("n0", dns, numbering={key: dict(ports) for key, ports in state.numbering.items()})
         for (kind, name), content in sorted(final.items()):
             change(fresh, kind, name, content)
-        kernel.check(fresh.settle(None).whole())
+        kernel.check(fresh.sync_all(None).whole())
         assert (state.problems, state.checked) == (fresh.problems, fresh.checked)

@@ -36,7 +36,7 @@ def settled(policies: list[dict[str, Any]], pods: list[dict[str, Any]], **namesp
         state.put_policy(each)
     for each in pods:
         state.put_pod(each)
-    return state.settle().whole()
+    return state.sync_all().whole()
 
 
 def rules_of(made: Elements, direction: str, address: str) -> list[str]:
@@ -189,12 +189,12 @@ def test_the_order_of_changes_does_not_matter(changes: list[tuple[str, int, bool
     for what, number, there, given_ in changes:
         change(state, what, number, there, given_)
         final[what, number] = (there, given_)
-        state.settle()
+        state.sync_all()
     fresh = State(NODE)
     for (what, number), (there, given_) in final.items():
         if there:
             change(fresh, what, number, there, given_)
-    assert state.settle().whole() == fresh.settle().whole()
+    assert state.sync_all().whole() == fresh.sync_all().whole()
 
 
 def test_pods_with_the_same_rules_share_a_chain() -> None:
@@ -218,7 +218,7 @@ def test_a_policy_that_cannot_be_used_isolates_its_pods(rule: dict[str, Any]) ->
     state, warnings = State(NODE), list[str]()
     state.put_pod(pod("web", "10.244.0.2"))
     state.put_policy(policy(ingress=[rule]), warnings.append)
-    assert rules_of(state.settle().whole(), "ingress", "10.244.0.2") == ["drop"]
+    assert rules_of(state.sync_all().whole(), "ingress", "10.244.0.2") == ["drop"]
     assert [each.partition(":")[0] for each in warnings] == ["this policy allows no ingress"]
 
 
@@ -227,9 +227,9 @@ def test_a_new_sandbox_does_not_inherit_the_rights_of_its_address() -> None:
     state.put_policy(policy("closed", policyTypes=["Egress"]))
     state.put_policy(policy("open", policyTypes=["Egress"], podSelector={"matchLabels": {"app": "old"}}, egress=[{}]))
     state.put_pod(pod("old", "10.244.0.2"))
-    assert rules_of(state.settle().whole(), "egress", "10.244.0.2") == ["return", "drop"]
+    assert rules_of(state.sync_all().whole(), "egress", "10.244.0.2") == ["return", "drop"]
     state.set_running([parse_pod_at(pod("new", "", podIPs=[]), "10.244.0.2", here=True)])
-    assert rules_of(state.settle().whole(), "egress", "10.244.0.2") == ["drop"]
+    assert rules_of(state.sync_all().whole(), "egress", "10.244.0.2") == ["drop"]
 
 
 def test_a_rule_for_each_of_many_addresses_stays_below_the_limit() -> None:

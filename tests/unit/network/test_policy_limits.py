@@ -36,7 +36,7 @@ def two_tenants(*policies: dict[str, Any]) -> State:
     state.put_pod(pod("web", B, namespace="b"))
     for each in policies:
         state.put_policy(each)
-    state.settle()
+    state.sync_all()
     return state
 
 
@@ -52,7 +52,7 @@ def test_a_policy_beyond_its_namespaces_share_allows_nothing(limit: str, monkeyp
     state = two_tenants(allowing("first", "a", 20), allowing("second", "a", 25), allowing("first", "b", 30))
     assert allowed_counts(state) == [20, 30] and state.problems.keys() == {("a", "second")}
     state.remove_policy(("a", "first"))
-    state.settle()
+    state.sync_all()
     assert allowed_counts(state) == [25, 30] and not state.problems
 
 
@@ -62,11 +62,11 @@ def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkey
     state = two_tenants(allowing("first", "a", 30))
     state.put_policy(allowing("first", "b", 5))
     state.put_policy(allowing("second", "b", 10))
-    state.settle()
+    state.sync_all()
     assert allowed_counts(state) == [30, 5]
     state.put_policy(allowing("first", "a", 1))
-    state.settle()
-    state.settle()
+    state.sync_all()
+    state.sync_all()
     assert allowed_counts(state) == [1, 15]
 
 
@@ -80,7 +80,7 @@ def test_a_policy_that_is_too_large_to_keep_still_isolates_its_pods(monkeypatch:
         for each in items:
             each["metadata"]["resourceVersion"] = str(version)
         watch.sink.page(json.dumps({"items": items}).encode())
-        state.settle()
+        state.sync_all()
         assert allowed_counts(state) == [allowed, 2]
     assert record.call_count == 1
 
@@ -90,7 +90,7 @@ def test_sets_that_grow_with_new_pods_stay_within_the_share(monkeypatch: pytest.
     state = two_tenants(allowing("wide", "a", 20), allowing("usual", "b", 2))
     for n in range(100):
         state.put_peer("watch", pod(f"p{n}", f"10.244.1.{n}", namespace="ab"[n % 2], node="there"))
-    sets = [part for name, part in state.settle().whole().maps.items() if name.startswith("pods_")]
+    sets = [part for name, part in state.sync_all().whole().maps.items() if name.startswith("pods_")]
     assert allowed_counts(state) == [0, 2] and list(map(len, sets)) == [51, 51]
 
 
@@ -99,7 +99,7 @@ def test_a_policy_for_all_pods_counts_once(monkeypatch: pytest.MonkeyPatch) -> N
     own = policy("db", "a", podSelector={"matchLabels": {"app": "db"}}, ingress=[{"ports": [{"port": 80}]}])
     state = two_tenants(allowing("all", "a", 20), own)
     state.put_pod(pod("db", "10.244.0.4", namespace="a"))
-    made = state.settle().whole()
+    made = state.sync_all().whole()
     common = made.maps["ingress"][A].replace("jump", "goto")
     assert rules_of(made, "ingress", "10.244.0.4") == ["meta l4proto tcp th dport { 80 } return", common]
     assert len(rules_of(made, "ingress", A)) == 21 and not state.problems
@@ -116,10 +116,10 @@ def test_a_namespace_without_time_waits_unless_its_pods_come_or_go() -> None:
     state.pacer.charge("a", 2 * BURST_CPU_SECONDS)
     for namespace in "ab":
         state.put_policy(allowing("k", namespace, 2))
-    list(state.settle_round())
+    list(state.sync_round())
     assert allowed_counts(state) == [1, 2]
     state.remove_pod(("a", "web"))
-    list(state.settle_round())
+    list(state.sync_round())
     assert state.isolated == {B}
 
 

@@ -39,12 +39,12 @@ def node_with(*services: Object) -> State:
     state.set_host(HOST)
     for each in services:
         state.put_service(each, pytest.fail)
-        state.settle(None)
+        state.sync_all(None)
     return state
 
 
 def taken(state: State) -> set[str]:
-    maps = state.settle(None).whole().maps
+    maps = state.sync_all(None).whole().maps
     return {key for name in ("refused", "refused_node_ports", "guarded") for key in maps.get(name, ())}
 
 
@@ -141,4 +141,4 @@ def test_a_wide_range_of_node_ports_does_not_include_the_clusters_own() -> None:
 def test_a_host_port_yields_to_the_cluster_and_to_programs() -> None:
     state, wanted = node_with(), [Socket(HERE, "tcp", 7443), Socket("", "udp", 51820), Socket("", "tcp", 5432)]
     assert state.set_host(HOST._replace(host_ports=frozenset(wanted))).keys() == set(wanted[:2])
-    assert state.settle(None).whole().maps["host_owned"].keys() == {f"{HERE} . tcp . 7443", f"{HERE} . udp . 51820"}
+    assert state.sync_all(None).whole().maps["host_owned"].keys() == {f"{HERE} . tcp . 7443", f"{HERE} . udp . 51820"}

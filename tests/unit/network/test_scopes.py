@@ -47,10 +47,10 @@ def test_only_the_peers_of_this_nodes_pods_are_watched(spec: dict[str, Any], sco
     state.put_policy(policy(policyTypes=["Ingress", "Egress"], **spec))
     state.put_policy(policy(namespace="elsewhere", ingress=[{"from": [{"podSelector": {}}]}]))
     state.put_pod(pod("db", "10.244.0.2"))
-    state.settle()
+    state.sync_all()
     assert state.scopes == scopes
     state.remove_pod(("d", "db"))
-    state.settle()
+    state.sync_all()
     assert state.scopes == set()
 
 
@@ -153,14 +153,14 @@ def test_a_node_that_follows_its_scopes_allows_the_same_as_a_fresh_one_with_all_
         for kind, number, content in changes:
             node.change(kind, number, content)
             final[kind, number] = content
-        node.state.settle()
+        node.state.sync_all()
         node.watch(node.state.scopes)
-        kernel.follow(node.state.settle())
+        kernel.follow(node.state.sync_all())
         fresh = Node()
         for (kind, number), content in sorted(final.items()):
             fresh.change(kind, number, content)
         fresh.watch({Scope()})
-        expected = fresh.state.settle().whole()
+        expected = fresh.state.sync_all().whole()
         # The ports of a pod outside the scopes matter only to a rule that has no selector for its peers.
         peers = {address for name, part in expected.maps.items() if name.startswith("pods_") for address in part}
         for name in [name for name in expected.maps if name.startswith("port_") and Scope() not in node.state.scopes]:

@@ -44,11 +44,11 @@ def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch
     state = State("here")
     for namespace, number, ports in (("a", 9, 45), ("a", 1, 20), ("a", 2, 20), ("b", 1, 45)):
         put(state, namespace, number, ports)
-        state.settle(None)
+        state.sync_all(None)
     assert state.problems.keys() == {("a", "1"), ("a", "2")}
     assert "the Services of its namespace need more than 100 entries" in state.problems["a", "1"]
     state.remove_service(("a", "9"))
-    state.settle(None)
+    state.sync_all(None)
     assert not state.problems
 
 
@@ -57,10 +57,10 @@ def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkey
     state = State("here", entries_max=120)
     for namespace, ports in (("a", 55), ("b", 45), ("c", 5)):
         put(state, namespace, 1, ports)
-        state.settle(None)
+        state.sync_all(None)
     assert state.problems.keys() == {("b", "1")} and "120 entries that fit on here" in state.problems["b", "1"]
     state.remove_service(("a", "1"))
-    state.settle(None)
+    state.sync_all(None)
     assert not state.problems
 
 
@@ -69,10 +69,10 @@ def test_a_namespace_has_a_share_of_the_health_check_ports(monkeypatch: pytest.M
     state = State("here")
     for n, namespace in enumerate("aab"):
         put(state, namespace, n, type="LoadBalancer", externalTrafficPolicy="Local", healthCheckNodePort=30000 + n)
-    state.settle(None)
+    state.sync_all(None)
     assert state.checked.keys() == {("a", "0"), ("b", "2")} and state.problems.keys() == {("a", "1")}
     state.remove_service(("a", "0"))
-    state.settle(None)
+    state.sync_all(None)
     assert state.checked.keys() == {("a", "1"), ("b", "2")}
 
 
@@ -83,9 +83,9 @@ def test_a_namespace_that_has_used_up_its_time_delays_only_its_own_services() ->
     for ports in (1, 2, 3):
         put(state, "a", 1, ports)
     put(state, "b", 1)
-    assert len(list(state.settle_round(None, pacer))) == 1 and state.dirty.keys() == {"a"}
+    assert len(list(state.sync_round(None, pacer))) == 1 and state.dirty.keys() == {"a"}
     now = pacer.delay("a")
-    assert len(list(state.settle_round(None, pacer))) == 1 and not state.dirty
+    assert len(list(state.sync_round(None, pacer))) == 1 and not state.dirty
 
 
 def test_the_numbering_forgets_ports_that_a_service_no_longer_has() -> None:

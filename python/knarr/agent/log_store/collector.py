@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.kits import tree
+from knarr.kits.shares import FairThreads
 from knarr.kits.tasks import report_failure, report_healthy, supervise
 
 from ..config import AgentConfig
@@ -23,7 +24,6 @@ from ..pods.podspec import log_dir_name
 from ..runtime import Container, ContainerState
 from .budget import budget
 from .sources import LogSource, PodSources
-from .threads import NamespaceThreads
 
 if TYPE_CHECKING:
     from knarr._core import LogStore
@@ -65,9 +65,9 @@ class LogCollector:
         self.is_enabled = config.logs is not None and config.logs.collect
         self.problem = "it is starting"
         """Why there is no store, although it is enabled."""
-        self._queue = NamespaceThreads(THREADS, "log-store")
+        self._queue = FairThreads(THREADS, share=1, name="log-store")
         # Draining has its own pool, so that reading a long log does not delay container starts.
-        self._draining = NamespaceThreads(THREADS, "log-drain")
+        self._draining = FairThreads(THREADS, share=1, name="log-drain")
         self._pods: dict[str, _TrackedPod] = {}
         """Keyed by the name of the pod's log directory."""
         self._shippers: list[Shipper] = []

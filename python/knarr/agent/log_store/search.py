@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING
 
 from knarr.kits.cpu_share import CpuShare
+from knarr.kits.shares import FairThreads
 from knarr.logs.query import LogQuery
 
 from .collector import LogCollector
-from .threads import NamespaceThreads
 
 if TYPE_CHECKING:
     from knarr._core import LogStore
@@ -38,7 +38,7 @@ class TooManySearches(Exception):
 class LogSearches:
     def __init__(self, collector: LogCollector, node: str) -> None:
         self._collector, self._node = collector, node
-        self._threads = NamespaceThreads(THREADS, "log-search")
+        self._threads = FairThreads(THREADS, share=1, name="log-search")
         self._cpu = CpuShare(NAMESPACE_CORES)
         self._reading = asyncio.Semaphore(SEARCHES_MAX)
         self._open: Counter[str] = Counter()

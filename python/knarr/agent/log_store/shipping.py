@@ -12,7 +12,6 @@ import logging
 import random
 import secrets
 import time
-from collections.abc import Iterator
 from contextlib import suppress
 from itertools import accumulate, pairwise
 from pathlib import Path
@@ -51,21 +50,17 @@ _STREAM_FIELDS: Final = (
 
 def create_shippers(store: LogStore, settings: LogSettings, directory: Path) -> list[Shipper]:
     """Create a shipper for each receiver. They save their positions in `directory`."""
-    return [Shipper(store, *receiver, directory) for receiver in _receivers(settings)]
-
-
-def _receivers(settings: LogSettings) -> Iterator[tuple[LogEndpoint, str, Transport]]:
-    if (store := settings.store) is not None:
-        yield (
-            store,
-            "victorialogs",
-            OtlpTransport(store, f"{store.url}/insert/opentelemetry/v1/logs", _victorialogs_parameters),
-        )
+    receivers: list[tuple[LogEndpoint, str, Transport]] = []
+    if (central := settings.store) is not None:
+        url = f"{central.url}/insert/opentelemetry/v1/logs"
+        receivers.append((central, "victorialogs", OtlpTransport(central, url, _victorialogs_parameters)))
     for each in settings.forward:
         if each.uses_http:
-            yield each, "otlp", OtlpTransport(each, each.url if urlsplit(each.url).path else f"{each.url}/v1/logs")
+            url = each.url if urlsplit(each.url).path else f"{each.url}/v1/logs"
+            receivers.append((each, "otlp", OtlpTransport(each, url)))
         else:
-            yield each, "forward", ForwardTransport(each)
+            receivers.append((each, "forward", ForwardTransport(each)))
+    return [Shipper(store, *receiver, directory) for receiver in receivers]
 
 
 def _victorialogs_parameters() -> dict[str, str]:

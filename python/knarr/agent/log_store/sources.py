@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
+from knarr.kits.objects import find_controller
 from knarr.kits.text.timestamps import parse_time
 
 from ..pods.podspec import every_container
@@ -67,7 +68,7 @@ def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:
     A node may not read these objects, so the owner is derived from the name: a ReplicaSet's name ends with the
     hash of the template, a Job's with its scheduled time in minutes since 1970.
     """
-    owner = next((each for each in metadata.get("ownerReferences") or () if each.get("controller")), None)
+    owner = find_controller(metadata.get("ownerReferences"))
     if owner is None:
         return ()
     kind, name = owner["kind"], owner["name"]

@@ -26,8 +26,6 @@ PEM = serialization.Encoding.PEM
 
 @dataclass(frozen=True, slots=True)
 class CertificateSpec:
-    """The contents of a certificate."""
-
     file: str
     common_name: str
     organization: str | None = None
@@ -93,15 +91,13 @@ def sign(
 
 
 def create_signing_request(key: ec.EllipticCurvePrivateKey) -> str:
-    """A certificate signing request (PEM) for this key. It contains no name, because the signer decides about the
-    contents."""
+    """Create a signing request (PEM) for this key. It has no subject, because the signer chooses that."""
     made = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
     return made.public_bytes(PEM).decode()
 
 
 def requested_key(text: str) -> ec.EllipticCurvePublicKey:
-    """The key of a signing request, after checking that the request was signed with it. Raises ValueError for anything
-    else."""
+    """Return the public key of a signing request. Raises ValueError unless that ECDSA key has signed it."""
     found = x509.load_pem_x509_csr(text.encode())
     key = found.public_key()
     if not isinstance(key, ec.EllipticCurvePublicKey) or not found.is_signature_valid:

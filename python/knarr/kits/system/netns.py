@@ -1,5 +1,4 @@
-"""Network namespaces: identifies them by inode, finds them through their users, and enters them with the current
-thread.
+"""Finds network namespaces by their inode, and moves the current thread into them.
 
 A namespace exists as long as a process is in it, a mount refers to it, or a file descriptor is open on it. Its inode
 number is unique among existing namespaces, but is reused afterwards. So the identity of a namespace that was found
@@ -66,8 +65,7 @@ def mount_points(inode: int) -> list[str]:
 def entered(descriptor: int) -> Iterator[None]:
     """Move this thread to that namespace; threads and processes that it starts inherit it. Raises OSError."""
     with restore_on_exit():
-        if _libc.setns(descriptor, CLONE_NEWNET) != 0:
-            raise last_error("setns")
+        _call_libc("setns", descriptor, CLONE_NEWNET)
         yield
 
 
@@ -75,8 +73,7 @@ def entered(descriptor: int) -> Iterator[None]:
 def empty() -> Iterator[None]:
     """Move this thread to a new namespace that has only a loopback link, and that disappears with its last process."""
     with restore_on_exit():
-        if _libc.unshare(CLONE_NEWNET) != 0:
-            raise last_error("unshare")
+        _call_libc("unshare", CLONE_NEWNET)
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True, capture_output=True)
         yield
 
@@ -84,17 +81,14 @@ def empty() -> Iterator[None]:
 @contextmanager
 def restore_on_exit() -> Iterator[None]:
     """Return this thread to its previous namespace at the end."""
-    home = os.open(OWN, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        yield
-    finally:
+    with open(OWN, "rb", buffering=0) as previous:
         try:
-            if _libc.setns(home, CLONE_NEWNET) != 0:
-                raise last_error("setns")
+            yield
         finally:
-            os.close(home)
+            _call_libc("setns", previous.fileno(), CLONE_NEWNET)
 
 
-def last_error(call: str) -> OSError:
-    number = ctypes.get_errno()
-    return OSError(number, f"{call}: {os.strerror(number)}")
+def _call_libc(function: str, *arguments: int) -> None:
+    if getattr(_libc, function)(*arguments) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"{function}: {os.strerror(number)}")

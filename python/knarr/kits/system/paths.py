@@ -21,8 +21,7 @@ def short_id(*parts: str) -> str:
 
 
 def socket_dir(preferred: Path, longest_name: str, fallback: Path) -> Path:
-    """`preferred` if the path of a socket named `longest_name` in it is short enough, else a short folder below
-    `fallback`."""
+    """Return `preferred`, or a short directory in `fallback` if the path of a socket would be too long there."""
     if len(os.fsencode(preferred / longest_name)) <= SOCKET_PATH_BYTES_MAX:
         return preferred
     return fallback / f"knarr-{short_id(str(preferred))}"

@@ -31,8 +31,6 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One of our processes."""
-
     pid: int
     started: int  # clock ticks since boot
 
@@ -74,8 +72,7 @@ class Process:
             os.close(descriptor)
 
     def open(self) -> int | None:
-        """A pidfd, which becomes readable when the process ends; None if it has already ended. The caller must close
-        it."""
+        """Open a pidfd, which becomes readable when the process ends; None if it has ended. The caller closes it."""
         try:
             descriptor = _syscall(SYS_PIDFD_OPEN, self.pid, 0)
         except OSError as cause:
@@ -141,14 +138,8 @@ class Process:
 
     def resident_bytes(self) -> int:
         """The memory of the process, including its proportional share of common pages (smaps_rollup, Pss)."""
-        try:
-            with open(f"/proc/{self.pid}/smaps_rollup") as file:
-                for line in file:
-                    if line.startswith("Pss:"):
-                        return int(line.split()[1]) * 1024
-        except OSError:
-            return 0
-        return 0
+        lines = _read_proc_file(f"/proc/{self.pid}/smaps_rollup").splitlines()
+        return next((int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:")), 0)
 
     def has_environment(self, name: str) -> bool:
         """Whether it was started with this environment variable."""
@@ -204,18 +195,14 @@ def find_by_arguments(*arguments: bytes) -> list[Process]:
 
 def stat_fields(path: str) -> list[str]:
     """The fields of a stat file in /proc from the third (state) on; empty if there is no such process."""
-    try:
-        with open(path, errors="replace") as file:
-            text = file.read()
-    except OSError:
-        return []
-    return text[text.rindex(")") + 2 :].split()
+    return _read_proc_file(path).rpartition(")")[2].split()
 
 
-def _read_proc_file(path: Path) -> str:
+def _read_proc_file(path: Path | str) -> str:
     """A file of /proc; "" if its process has ended or the kernel was built without it."""
     try:
-        return path.read_text()
+        with open(path, errors="replace") as file:
+            return file.read()
     except OSError:
         return ""
 

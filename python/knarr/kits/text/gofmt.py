@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 _VERB: Final = re.compile(r"%([-+# 0]*)(\d+)?(?:\.(\d*))?(.?)", re.DOTALL)
+_TYPE_NAMES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", dict: "map[string]interface {}"}
 _ESCAPES: Final = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v"}
 
 
@@ -22,20 +23,9 @@ def sort_keys(value: Any) -> Any:
 
 
 def type_name(value: Any) -> str:
-    match value:
-        case None:
-            return "<nil>"
-        case bool():
-            return "bool"
-        case int():
-            return "int64"
-        case float():
-            return "float64"
-        case str():
-            return "string"
-        case dict():
-            return "map[string]interface {}"
-    return "[]interface {}"
+    if value is None:
+        return "<nil>"
+    return next((name for kind, name in _TYPE_NAMES.items() if isinstance(value, kind)), "[]interface {}")
 
 
 def format_value(value: Any) -> str:
@@ -91,18 +81,18 @@ def duration(seconds: float) -> str:
 
 def quoted(text: str) -> str:
     """`%q`, with double quotes."""
-    said = []
-    for sign in text:
-        if sign in '"\\':
-            said.append("\\" + sign)
-        elif sign in _ESCAPES:
-            said.append(_ESCAPES[sign])
-        elif sign.isprintable():
-            said.append(sign)
+    output = []
+    for character in text:
+        if character in '"\\':
+            output.append("\\" + character)
+        elif character in _ESCAPES:
+            output.append(_ESCAPES[character])
+        elif character.isprintable():
+            output.append(character)
         else:
-            code = ord(sign)
-            said.append(f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}")
-    return f'"{"".join(said)}"'
+            code = ord(character)
+            output.append(f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}")
+    return f'"{"".join(output)}"'
 
 
 def sprintf(template: str, values: Sequence[Any]) -> str:
@@ -161,8 +151,8 @@ def _format_verb(value: Any, verb: str, flags: str, precision: int | None) -> st
 
 def sprint(values: Sequence[Any]) -> str:
     """The values without a separator, but with a space between two that are not strings."""
-    said = ""
+    output = ""
     for at, value in enumerate(values):
         space = at and not isinstance(value, str) and not isinstance(values[at - 1], str)
-        said += (" " if space else "") + format_value(value)
-    return said
+        output += (" " if space else "") + format_value(value)
+    return output

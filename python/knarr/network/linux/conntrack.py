@@ -31,15 +31,13 @@ NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
 
 @dataclass(frozen=True, slots=True)
 class Flow:
-    """A tracked UDP flow. sent_to: the client's destination. answered_by: the destination after DNAT. original: the
-    attribute that identifies the flow for the kernel. stranded: it has had no reply and is not masqueraded, like a flow
-    that began while our rules were missing."""
+    """A tracked UDP flow."""
 
-    sent_to: Address
-    answered_by: Address
-    original: bytes = b""
+    sent_to: Address  # the destination before DNAT
+    answered_by: Address  # the destination after DNAT
+    original: bytes = b""  # the netlink attribute that identifies the flow
     client: str = ""
-    stranded: bool = False
+    stranded: bool = False  # it has no reply and no masquerading, as if it began while our rules were missing
 
 
 class Connection(NamedTuple):
@@ -61,11 +59,6 @@ def sample(count: int) -> list[Connection]:
             is_tcp = dict(parse_attributes(tuples[0][PROTO]))[NUMBER][0] == TCP
             found.append(Connection(client, server, is_tcp and not int.from_bytes(fields[STATUS]) & ASSURED))
     return found
-
-
-def is_udp(key: str) -> bool:
-    """Whether a key of the table's maps is for UDP: `10.96.0.5 . udp . 53 ...` or `udp . 30053 ...`."""
-    return "udp" in key and "udp" in key.split(" . ", 2)[:2]
 
 
 class UdpTargets:
@@ -105,7 +98,7 @@ class UdpTargets:
 
 def _udp_service_address(name: str, key: str) -> Address | None:
     """Return the Service address and port of a UDP endpoint's element, or None for other elements."""
-    if name not in ("endpoints", "node_endpoints") or not is_udp(key):
+    if name not in ("endpoints", "node_endpoints") or "udp" not in key:
         return None
     words = key.split(" . ")
     return (words[0], int(words[2])) if name == "endpoints" else ("", int(words[1]))

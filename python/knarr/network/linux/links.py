@@ -55,8 +55,7 @@ def links(*arguments: str) -> list[dict[str, Any]]:
 
 
 def run_batch(tool: str, lines: list[str]) -> None:
-    """Run all lines with `ip` or `bridge`, in one process. Continues after errors. Raises OSError with the tool's
-    message."""
+    """Run all lines in one process of `ip` or `bridge`. It continues after errors, and then raises OSError."""
     if not lines:
         return
     done = run(tool, "-force", "-batch", "-", stdin="\n".join(lines) + "\n")
@@ -76,8 +75,3 @@ def mtu(address: str) -> int:
     """The MTU of the link with the address; 0 if there is none, and for loopback, which accepts any size."""
     found = ip_json("address", "show", "to", f"{address}/{128 if ':' in address else 32}")
     return next((int(link["mtu"]) for link in found if "LOOPBACK" not in link["flags"]), 0)
-
-
-def remove_link() -> None:
-    """Delete the DNS link if it exists."""
-    ip("link", "del", LINK, tolerate="Cannot find device")

@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Sequence
 
 from knarr.network.elements import Difference, Elements
-from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, delete_stale_flows
+from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, delete_stale_flows, run_once
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.pod_routes.routes import TUNNEL
 
@@ -23,7 +23,7 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
     """The table for the node's ranges, replacing the existing one. cluster_cidr: the ranges of all pods. Pure.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
-    starts.
+    starts. The table of Services has the loopback guard too, but may be loaded after the first pod has started.
     """
     lines = []
     for cidr in cidrs:
@@ -32,25 +32,21 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
         whole = cluster_cidr if version == 4 else cidr
         inside = f"{{ {whole}, {MULTICAST[version]} }}"
         lines.append(f"{family} saddr {cidr} {family} daddr != {inside} masquerade")
-    table, tunnel = f"table inet {bridge}", f'oifname "{TUNNEL}"'
-    return "\n".join(
-        [
-            table,
-            f"delete {table}",
-            f"{table} {{",
-            LOOPBACK_GUARD,  # the table of Services has it too, but may come after the first pod
-            "chain postrouting {",
-            "type nat hook postrouting priority srcnat;",
-            *lines,
-            f"{tunnel} ip saddr != {{ {cluster_cidr} }} masquerade",
-            "}",
-            "chain segments {",
-            "type filter hook postrouting priority mangle;",
-            f"{tunnel} tcp flags syn tcp option maxseg size set rt mtu",
-            "}",
-            "}",
-        ]
-    )
+    return f"""
+table inet {bridge}
+delete table inet {bridge}
+table inet {bridge} {{
+{LOOPBACK_GUARD}
+    chain postrouting {{
+        type nat hook postrouting priority srcnat;
+        {"; ".join(lines)}
+        oifname "{TUNNEL}" ip saddr != {{ {cluster_cidr} }} masquerade
+    }}
+    chain segments {{
+        type filter hook postrouting priority mangle;
+        oifname "{TUNNEL}" tcp flags syn tcp option maxseg size set rt mtu
+    }}
+}}"""
 
 
 class MasqueradeTable(ClusterTable):
@@ -84,22 +80,14 @@ class MasqueradeTable(ClusterTable):
 
 def exists(bridge: str) -> bool:
     """Whether the bridge's masquerading table exists. Raises NftError."""
-    return f"table inet {bridge}" in run("list tables").splitlines()
+    return f"table inet {bridge}" in run_once("list tables").splitlines()
 
 
 def load(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> None:
     """Load the table into the kernel, in this network namespace. Raises NftError."""
-    run(rules(bridge, cidrs, cluster_cidr))
+    run_once(rules(bridge, cidrs, cluster_cidr))
 
 
 def remove(bridge: str) -> None:
     """Delete the table. Does nothing if it does not exist. Raises NftError."""
-    run(f"table inet {bridge}\ndelete table inet {bridge}")
-
-
-def run(commands: str) -> str:
-    nft = Nft()
-    try:
-        return nft.run(commands)
-    finally:
-        nft.close()
+    run_once(f"table inet {bridge}\ndelete table inet {bridge}")

@@ -21,8 +21,7 @@ HINT = f"check the link with the node's address; tunnels need the module vxlan a
 
 
 class PodRoutes:
-    """The routes from one node to all others' pods. cluster_cidr: the ranges of all pods. on_node: also gets each
-    changed Node by name, or None for a deleted one."""
+    """Maintains the routes to other nodes' pods. `on_node` gets each changed Node, or None for a deleted one."""
 
     def __init__(
         self,

@@ -33,9 +33,9 @@ TUNNEL_BYTES = 50
 """The overhead of VXLAN per packet: Ethernet, IPv4, UDP and its own header."""
 PROTOCOL = 107
 """Marks a route as ours. Source: rtnetlink(7): numbers above RTPROT_STATIC are free for daemons."""
-ROUTES, NEIGHBOURS, FORWARDS = "routes", "neighbours", "forwards"
-"""The kernel's maps: the gateway by range, followed by TUNNEL if it is behind that link; the hardware address by
-gateway; the node's address by hardware address."""
+ROUTES = "routes"  # maps a range to its gateway, followed by TUNNEL if the gateway is behind that link
+NEIGHBOURS = "neighbours"  # maps a gateway to its hardware address
+FORWARDS = "forwards"  # maps a hardware address to its node's address
 
 
 class Peer(NamedTuple):
@@ -47,15 +47,14 @@ class Peer(NamedTuple):
 
 
 class LocalNode(NamedTuple):
-    """This node: its address, its own ranges, the network segment of its address, and the MTU of that link.
-    links: the indexes of all links in that segment."""
+    """This node's position in the network."""
 
     address: IPv4Address
-    ranges: tuple[IPv4Network, ...]
-    segment: IPv4Network
-    mtu: int
+    ranges: tuple[IPv4Network, ...]  # its pod CIDRs
+    segment: IPv4Network  # the subnet of its address
+    mtu: int  # of the link with its address
     always_tunnel: bool = False
-    links: tuple[int, ...] = ()
+    links: tuple[int, ...] = ()  # the indexes of all links in the subnet
 
 
 def parse_peer(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:

@@ -183,8 +183,7 @@ def is_expected_tunnel(tunnel: dict[str, Any], found: LocalNode) -> bool:
 
 
 def make_tunnel(found: LocalNode) -> None:
-    """Create the link. It gets the first address of the range, which no pod has. The node itself uses it to talk to
-    pods behind the tunnel."""
+    """Create the VXLAN link. Its address is the unused first one of the pod range, from which the node reaches pods."""
     hardware, mtu = hardware_address(found.address), found.mtu - TUNNEL_BYTES
     kind = f"vxlan id {VXLAN_ID} local {found.address} dstport {VXLAN_PORT} nolearning"
     run_batch(

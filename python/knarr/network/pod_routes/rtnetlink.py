@@ -132,12 +132,11 @@ def _read_acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
 
 def _encode_request(change: Change[str], tunnel: int) -> bytes:
     if change.map == ROUTES:
-        kind, body = (
-            DELETE_ROUTE if change.after is None else NEW_ROUTE,
-            _encode_route(change.key, change.after, tunnel),
-        )
+        kind = DELETE_ROUTE if change.after is None else NEW_ROUTE
+        body = _encode_route(change.key, change.after, tunnel)
     else:
-        kind, body = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR, _encode_neighbour(change, tunnel)
+        kind = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR
+        body = _encode_neighbour(change, tunnel)
     flags = REQUEST | ACK | (0 if change.after is None else REPLACE)
     return HEADER.pack(HEADER.size + len(body), kind, flags, 0, 0) + body
 

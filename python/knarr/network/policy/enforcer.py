@@ -10,6 +10,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Iterator
+from functools import partial
 
 from knarr.client import ApiError, Client
 from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
@@ -64,38 +65,21 @@ class Enforcer:
         self._waiting: dict[asyncio.Event, str] = {}
         self._resume_timer = ResumeTimer(state.pacer, changed.set)
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
-        self._client, self._record, self._own_network = client, record, own_network
+        self._client, self._own_network = client, own_network
         self._has_applied = False
-        self.policies = Watch(
-            client,
-            NETWORK_POLICIES,
-            record,
-            changed,
-            state.put_policy,
-            state.remove_policy,
-            pacer=Pacer(),
-            limit=CopyLimit(policy_fields, deny_all),
+        self._watch = watch = partial(Watch, client, record=record, changed=changed)
+        limit = CopyLimit(policy_fields, deny_all)
+        self.policies = watch(
+            NETWORK_POLICIES, put=state.put_policy, remove=state.remove_policy, pacer=Pacer(), limit=limit
         )
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
-        self.pods = Watch(
-            client,
-            PODS,
-            record,
-            changed,
-            self._put_pod,
-            self._remove_pod,
-            field_selector=own,
-            changed_fields=POD_FIELDS,
+        self.pods = watch(
+            PODS, put=self._put_pod, remove=self._remove_pod, field_selector=own, changed_fields=POD_FIELDS
         )
         self.peers = PeerWatches(self._watch_peers, changed)
-        self.namespaces = Watch(
-            client,
-            NAMESPACES,
-            record,
-            changed,
-            lambda item, _warn: state.put_namespace(item),
-            lambda key: state.remove_namespace(key[1]),
+        self.namespaces = watch(
+            NAMESPACES, put=lambda item, _: state.put_namespace(item), remove=lambda key: state.remove_namespace(key[1])
         )
 
     def set_cluster_cidr(self, cluster_cidr: str) -> None:
@@ -119,13 +103,10 @@ class Enforcer:
             self.peers.widen_if_duplicated(scope, (pod["metadata"]["namespace"], pod["metadata"]["name"]))
             return self._state.put_peer(name, pod)
 
-        return Watch(
-            self._client,
+        return self._watch(
             PODS,
-            self._record,
-            self._changed,
-            put,
-            lambda key: self._state.remove_pod((*key, name)),
+            put=put,
+            remove=lambda key: self._state.remove_pod((*key, name)),
             namespace=scope.namespace,
             label_selector=scope.labels,
             field_selector="status.podIP!=",
@@ -136,18 +117,15 @@ class Enforcer:
     async def run(self) -> None:
         """Watch the API until cancelled."""
         try:
-            await self._run()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self.policies.informer.run())
+                await self.policies.wait_listed()
+                tasks.create_task(reconcile(self.step, HINT, self._changed))
+                await self._needs_pods.wait()
+                tasks.create_task(self.namespaces.informer.run())
+                tasks.create_task(self.pods.informer.run())
         finally:
             self.peers.pause()
-
-    async def _run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.policies.informer.run())
-            await self.policies.wait_listed()
-            tasks.create_task(reconcile(self.step, HINT, self._changed))
-            await self._needs_pods.wait()
-            tasks.create_task(self.namespaces.informer.run())
-            tasks.create_task(self.pods.informer.run())
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:
         """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError.
@@ -222,7 +200,7 @@ class Enforcer:
         if needed:
             await self._enforce(set(waiting.values()))
         else:
-            self._state.settle().forget_changes()
+            self._state.sync_all().forget_changes()
             self.peers.set_needed(set())
             await asyncio.to_thread(self._remove_tables)
         self._has_applied = True
@@ -236,7 +214,7 @@ class Enforcer:
         while True:
             state.set_running(self._running_pods())
             state.set_lost_watches(self._lost_watches())
-            await run_cooperatively(state.settle_round(starting))
+            await run_cooperatively(state.sync_round(starting))
             self.peers.set_needed(state.scopes)
             await self.peers.wait()
             if self._has_applied or not self.peers.unsynced_scopes():

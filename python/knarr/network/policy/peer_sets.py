@@ -31,13 +31,12 @@ class _PeerSet:
 
 
 class PeerSets:
-    """Tracks the members of each set. changed: the pods whose elements may have changed. overgrown: the users whose
-    sets exceed the member limit. The caller clears both."""
+    """Tracks the members of each set. The caller clears `changed` and `overgrown`."""
 
     def __init__(self) -> None:
         self.namespaces: dict[str, Mapping[str, str]] = {}
-        self.changed: set[PodKey] = set()
-        self.overgrown: set[str] = set()
+        self.changed: set[PodKey] = set()  # the pods whose elements may have changed
+        self.overgrown: set[str] = set()  # the users whose sets exceed the member limit
         self._pods: dict[PodKey, Pod] = {}
         self._pods_in: dict[str, set[PodKey]] = {}
         self._sets: dict[PeerSelector | Port, _PeerSet] = {}
@@ -74,18 +73,12 @@ class PeerSets:
 
     def put_namespace(self, name: str, labels: Mapping[str, str] | None) -> tuple[set[str], set[PodKey]]:
         """Set a namespace's labels. Returns the users whose selection changed, and the pods to pass to `put_pod`."""
-        sets = [
-            (each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, PeerSelector)
-        ]
-        before = [self._selects_namespace(source, name) for source, _ in sets]
+        sources = [each.source for each in self._sets_for.get("", ()) if isinstance(each.source, PeerSelector)]
+        before = [(source, self._selects_namespace(source, name)) for source in sources]
         self.namespaces.pop(name, None)
         if labels is not None:
             self.namespaces[name] = labels
-        changed = (
-            users
-            for (source, users), old in zip(sets, before, strict=True)
-            if self._selects_namespace(source, name) != old
-        )
+        changed = (self._sets[source].users for source, old in before if self._selects_namespace(source, name) != old)
         affected = set[str]().union(*changed)
         return affected, self._pods_in.get(name, set()) if affected else set()
 

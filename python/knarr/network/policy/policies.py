@@ -52,13 +52,13 @@ RULES_MAX = 5_000
 
 
 class Pod(NamedTuple):
-    """A pod with an address of its own. here: it runs on this node. ports: the numbers by name and protocol."""
+    """A pod with an address of its own."""
 
     namespace: str
     labels: Mapping[str, str]
     address: str
-    here: bool
-    ports: Mapping[tuple[str, str], list[int]]
+    here: bool  # it runs on this node
+    ports: Mapping[tuple[str, str], list[int]]  # the port numbers by name and protocol
 
 
 class PeerSelector(NamedTuple):
@@ -102,10 +102,10 @@ class Port(NamedTuple):
 
 
 class AllowRule(NamedTuple):
-    """Who may connect to which ports. None: everybody, or all ports and protocols."""
+    """Who may connect to which ports."""
 
-    peers: tuple[PeerSelector | IpBlocks, ...] | None
-    ports: tuple[Port, ...] | None
+    peers: tuple[PeerSelector | IpBlocks, ...] | None  # None allows everybody
+    ports: tuple[Port, ...] | None  # None allows all ports and protocols
 
 
 class Rules(NamedTuple):

@@ -176,14 +176,14 @@ class State:
         pod = self.pods.get(key)
         return None if pod is None or (key[0] and pod.address in self._running) else pod
 
-    def settle(self) -> DesiredState:
+    def sync_all(self) -> DesiredState:
         """Process all changes at once; returns the elements for this node's pods."""
-        for _ in self.settle_round(urgent={*self._here, *self._applied}):
+        for _ in self.sync_round(urgent={*self._here, *self._applied}):
             pass
         return self.desired
 
-    def settle_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
-        """Like `settle`, in short steps between which objects may change. Namespaces without time left stay
+    def sync_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
+        """Like `sync_all`, in short steps between which objects may change. Namespaces without time left stay
         dirty, except for the urgent ones."""
         yield from self.sync_peers()
         self._urgent.update(self.dirty.intersection(urgent))
@@ -234,13 +234,13 @@ class State:
         for (direction, names), addresses in groups.items():
             admitted = [policies[name].rules[direction] for name in names if name not in applied.problems]
             rules = tuple(dict.fromkeys(rule for each in admitted for rule in each.allowed))
-            gate = PolicyChain(direction, rules, common.get(direction, "drop"))
-            name = gate.name
+            chain = PolicyChain(direction, rules, common.get(direction, "drop"))
+            name = chain.name
             common.setdefault(direction, f"goto {name}" if rules else "drop")
-            if gate not in before.chains:
+            if chain not in before.chains:
                 self.pacer.charge(namespace, RULE_CPU_SECONDS * sum(each.size for each in admitted))
-            needed.update((direction, rule) for rule in gate.rules_)
-            made.chains.add(gate)
+            needed.update((direction, rule) for rule in chain.rules_)
+            made.chains.add(chain)
             made.maps.setdefault(direction, {}).update(dict.fromkeys(addresses, f"jump {name}"))
             made.maps.setdefault("itself", {}).update({f"{address} . {address}": "" for address in addresses})
             yield

@@ -10,10 +10,11 @@ import asyncio
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -79,17 +80,14 @@ class Connections:
 
 @dataclass(slots=True)
 class HealthPorts:
-    """One HTTP server for each port. Closes them all on exit.
-
-    proxy_port, status_port: 0 for none. clock: monotonic seconds.
-    """
+    """One HTTP server for each port that is not 0. Closes them all on exit."""
 
     proxy_port: int = 0
     clock: Callable[[], float] = time.monotonic
     status_port: int = 0
-    counts: dict[int, tuple[Key, int]] = field(default_factory=dict)
+    counts: dict[int, tuple[Key, int]] = field(default_factory=dict)  # the Service and its local endpoints, by port
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
-    refused: set[int] = field(default_factory=set)
+    refused: set[int] = field(default_factory=set)  # ports that could not be opened
     connections: Connections = field(default_factory=Connections)
     eligible: bool = True
     updating_since: float | None = None
@@ -118,27 +116,23 @@ class HealthPorts:
         for port in ports - self.servers.keys():
             host = "127.0.0.1" if port == self.status_port else None
             try:
-                self.servers[port] = await asyncio.start_server(
-                    self._connection_handler(port), host, port, limit=REQUEST_BYTES_MAX
-                )
+                handler = partial(self._serve_connection, port)
+                self.servers[port] = await asyncio.start_server(handler, host, port, limit=REQUEST_BYTES_MAX)
                 self.refused.discard(port)
             except OSError as error:
                 if port not in self.refused:
                     log.error("could not open a health check port: port=%d error=%s", port, error)
                 self.refused.add(port)
 
-    def _connection_handler(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
-        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            # The client may leave or send no request, and the Service may just have gone.
-            failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
-            with self.connections.counting(writer), suppress(*failures):
-                async with asyncio.timeout(REQUEST_SECONDS_MAX):
-                    _method, target, *_ = (await reader.readuntil(b"\r\n\r\n")).split(maxsplit=2)
-                    writer.write(self._response(port, target.partition(b"?")[0]))
-                    writer.close()
-                    await writer.wait_closed()
-
-        return answer
+    async def _serve_connection(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # The client may leave or send no request, and the Service may just have gone.
+        failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
+        with self.connections.counting(writer), suppress(*failures):
+            async with asyncio.timeout(REQUEST_SECONDS_MAX):
+                _method, target, *_ = (await reader.readuntil(b"\r\n\r\n")).split(maxsplit=2)
+                writer.write(self._response(port, target.partition(b"?")[0]))
+                writer.close()
+                await writer.wait_closed()
 
     def _response(self, port: int, path: bytes) -> bytes:
         if port == self.status_port:
@@ -148,19 +142,13 @@ class HealthPorts:
             (namespace, name), endpoints = self.counts[port]
             service = {"namespace": namespace, "name": name}
             body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}
-            return _encode_json_response(
-                _health_status(healthy and endpoints > 0), body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}"
-            )
+            return _encode_health(healthy and endpoints > 0, body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}")
         body = {"lastUpdated": self.updated, "currentTime": _now(), "healthy": healthy}
         if path == b"/healthz":
-            return _encode_json_response(
-                _health_status(healthy and self.eligible), body | {"nodeEligible": self.eligible}
-            )
-        return (
-            _encode_json_response(_health_status(healthy), body)
-            if path == b"/livez"
-            else _encode_json_response(HTTPStatus.NOT_FOUND, {})
-        )
+            return _encode_health(healthy and self.eligible, body | {"nodeEligible": self.eligible})
+        if path == b"/livez":
+            return _encode_health(healthy, body)
+        return _encode_text(HTTPStatus.NOT_FOUND, "application/json", "{}")
 
 
 def _status_response(path: bytes) -> bytes:
@@ -176,11 +164,8 @@ def _now() -> str:
     return format_time(datetime.now(UTC))
 
 
-def _health_status(good: bool) -> HTTPStatus:
-    return HTTPStatus.OK if good else HTTPStatus.SERVICE_UNAVAILABLE
-
-
-def _encode_json_response(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
+def _encode_health(healthy: bool, content: Mapping[str, object], *headers: str) -> bytes:
+    status = HTTPStatus.OK if healthy else HTTPStatus.SERVICE_UNAVAILABLE
     return _encode_text(status, "application/json", json.dumps(content, indent=4), *headers)
 
 

@@ -28,15 +28,12 @@ def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
 
 
 class HostScanner:
-    """Scans the host. ports: the cluster's TCP ports on each host. servers: each (host, port) that the cluster depends
-    on. host_ports: returns the Pod for each hostPort. own_network: False if the runtime provides the pod network."""
-
     def __init__(
         self,
-        ports: Iterable[int] = (),
-        servers: Sequence[tuple[str, int]] = (),
-        host_ports: Callable[[], Mapping[Socket, Object]] = dict,
-        own_network: bool = True,
+        ports: Iterable[int] = (),  # the cluster's TCP ports on each host
+        servers: Sequence[tuple[str, int]] = (),  # each (host, port) that the cluster depends on
+        host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
+        own_network: bool = True,  # False if the runtime provides the pod network
     ) -> None:
         self.reserved = reserved_ports(ports)
         self._servers, self._host_ports, self._own_network = servers, host_ports, own_network

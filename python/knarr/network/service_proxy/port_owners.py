@@ -26,13 +26,12 @@ CLUSTER, PROGRAM = "the cluster", "a program of the host"
 
 
 class Host(NamedTuple):
-    """The addresses of this host, and the ports that its programs and pods use. servers: the masters and the
-    etcd members; their address is "" if it is not known yet."""
+    """The addresses of this host, and the ports that its programs and pods use."""
 
     addresses: frozenset[str] = frozenset()
     listeners: frozenset[Socket] = frozenset()
     host_ports: frozenset[Socket] = frozenset()
-    servers: frozenset[Socket] = frozenset()
+    servers: frozenset[Socket] = frozenset()  # the masters and etcd members; an unknown address is ""
 
 
 class PortOwners:

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from knarr.client import Client
@@ -42,11 +43,7 @@ SCAN_SECONDS = 1.0
 
 
 class Proxy:
-    """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once DNS has all Services.
-
-    answered_here: Service addresses that this node serves itself (cluster DNS), which the table leaves out.
-    own_node: returns this node's Node object.
-    """
+    """One node's service proxy. The event `synced` is set once DNS has all Services."""
 
     def __init__(
         self,
@@ -54,9 +51,9 @@ class Proxy:
         record: Record,
         node: str,
         table: ServiceTable,
-        names: DnsRecords | None = None,
-        answered_here: frozenset[str] = frozenset(),
-        own_node: Callable[[], Mapping[str, Any]] = dict,
+        names: DnsRecords | None = None,  # the cluster's DNS, if it runs here
+        answered_here: frozenset[str] = frozenset(),  # cluster IPs that this node serves itself, without rules
+        own_node: Callable[[], Mapping[str, Any]] = dict,  # returns this node's Node object
         scanner: HostScanner | None = None,
     ) -> None:
         self._record, self._scanner, self._scan_at = record, scanner or HostScanner(), 0.0
@@ -69,35 +66,23 @@ class Proxy:
         self.changed = Latch()
         self.pacer = Pacer()
         self._resume_timer = ResumeTimer(self.pacer, self.changed.set)
-        self.services = Watch(
-            client,
-            SERVICES,
-            record,
-            self.changed,
-            state.put_service,
-            state.remove_service,
-            pacer=Pacer(),
-            limit=CopyLimit(service_fields),
+        watch = partial(Watch, client, record=record, changed=self.changed)
+        self.services = watch(
+            SERVICES, put=state.put_service, remove=state.remove_service, pacer=Pacer(), limit=CopyLimit(service_fields)
         )
-        self.slices = Watch(
-            client,
+        self.slices = watch(
             ENDPOINT_SLICES,
-            record,
-            self.changed,
-            self._put_slice,
-            self._remove_slice,
+            put=self._put_slice,
+            remove=self._remove_slice,
             pacer=Pacer(),
             limit=CopyLimit(slice_fields),
         )
         self._informers = [self.services.informer, self.slices.informer]
         if names:
-            namespaces = Watch(
-                client,
+            namespaces = watch(
                 NAMESPACES,
-                record,
-                self.changed,
-                lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
-                lambda key: names.remove_namespace(key[1]),
+                put=lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
+                remove=lambda key: names.remove_namespace(key[1]),
             )
             self._informers.append(namespaces.informer)
 
@@ -150,7 +135,7 @@ class Proxy:
             state.unscanned.clear()
         # The first round is not paced: it replaces the previous process's table, so it must have all Services.
         await run_cooperatively(
-            state.settle_all(self.names) if is_first else state.settle_round(self.names, self.pacer)
+            state.sync_in_steps(self.names) if is_first else state.sync_round(self.names, self.pacer)
         )
         self.synced.set()
         self.services.report_conflicts(dict(state.problems))

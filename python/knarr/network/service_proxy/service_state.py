@@ -45,7 +45,7 @@ class DnsRecords(Protocol):
     def remove_namespace(self, name: str) -> None: ...
 
 
-@dataclass(slots=True)
+@dataclass
 class State:
     node: str
     answered_here: frozenset[str] = frozenset()
@@ -65,12 +65,10 @@ class State:
     desired: DesiredState = field(default_factory=DesiredState)
     zone: str = ""
     pod_ranges: list[IPv4Network] = field(default_factory=list)
-    _entries: ServiceQuotas = field(init=False)
-    _health_ports: ServiceQuotas = field(default_factory=lambda: ServiceQuotas(NAMESPACE_HEALTH_PORTS_MAX))
-    _owners: PortOwners = field(init=False)
 
     def __post_init__(self) -> None:
         self._entries = ServiceQuotas(NAMESPACE_ENTRIES_MAX, self.entries_max, NAMESPACE_ENTRIES_MIN)
+        self._health_ports = ServiceQuotas(NAMESPACE_HEALTH_PORTS_MAX)
         self._owners = PortOwners(self.node, self.reserved)
 
     def set_zone(self, zone: str) -> None:
@@ -149,21 +147,21 @@ class State:
         if old is None or not old.service:
             return
         owner = (old.namespace, old.service)
-        behind = self.backends.get(owner)
-        if behind is not None:
-            behind.slices.pop(old.name, None)
-            if not behind.slices:
+        backends = self.backends.get(owner)
+        if backends is not None:
+            backends.slices.pop(old.name, None)
+            if not backends.slices:
                 del self.backends[owner]
         self._mark_dirty([owner])
 
-    def settle(self, names: DnsRecords | None) -> DesiredState:
+    def sync_all(self, names: DnsRecords | None) -> DesiredState:
         """Process all changed Services at once; returns the elements of all Services."""
         while self.dirty:
-            for _ in self.settle_all(names):
+            for _ in self.sync_in_steps(names):
                 pass
         return self.desired
 
-    def settle_all(self, names: DnsRecords | None) -> Iterator[None]:
+    def sync_in_steps(self, names: DnsRecords | None) -> Iterator[None]:
         """Process the changed Services, one in each step. The oldest are the first to get their namespace's share."""
         for _ in range(2):  # the second pass is for those that have lost a port in the first
             keys = [key for queue in self.dirty.values() for key in queue]
@@ -173,8 +171,8 @@ class State:
                 yield
         self.dirty = {namespace: queue for namespace, queue in self.dirty.items() if queue}
 
-    def settle_round(self, names: DnsRecords | None, pacer: Pacer) -> Iterator[None]:
-        """Like `settle_all`, for as many Services as each namespace has time for."""
+    def sync_round(self, names: DnsRecords | None, pacer: Pacer) -> Iterator[None]:
+        """Like `sync_in_steps`, for as many Services as each namespace has time for."""
         for namespace in list(self.dirty):
             queue, end = self.dirty[namespace], pacer.charged_seconds + ROUND_CPU_SECONDS
             while queue and not pacer.delay(namespace) and pacer.charged_seconds < end:
@@ -215,17 +213,17 @@ class State:
 
     def _build_elements(self, service: Service, names: DnsRecords | None, warn: Warn) -> Elements:
         key = service.key
-        service, behind = self._apply_entry_limits(self._with_usable_addresses(service, warn), warn)
+        service, backends = self._apply_entry_limits(self._with_usable_addresses(service, warn), warn)
         if names:
-            names.put(service, behind)
+            names.put(service, backends)
         self._mark_dirty(self._owners.claim(key, service))
         if denied := self._owners.denied(service):
             warn(denial_message(*min(denied.items())))
         is_checked = service.has_rules and service.health_port and ("", "tcp", service.health_port) not in denied
-        self._set_health_check(key, service.health_port if is_checked else 0, behind, warn)
+        self._set_health_check(key, service.health_port if is_checked else 0, backends, warn)
         if not self.answered_here.isdisjoint(service.cluster_addresses):
             return Elements()
-        return service_elements(service, behind, self.numbering.setdefault(key, {}), self.zone, denied)
+        return service_elements(service, backends, self.numbering.setdefault(key, {}), self.zone, denied)
 
     def _with_usable_addresses(self, service: Service, warn: Warn) -> Service:
         if not service.external_addresses:
@@ -256,13 +254,13 @@ class State:
             warn(f"some of its {' and '.join(fitted.omitted)} are ignored: {why}")
         return fitted.service, fitted.backends
 
-    def _set_health_check(self, key: Key, port: int, behind: Backends, warn: Warn) -> None:
+    def _set_health_check(self, key: Key, port: int, backends: Backends, warn: Warn) -> None:
         must_wait = bool(port) and not self._health_ports.available(key)
         self._mark_dirty(self._health_ports.hold(key, bool(port), must_wait))
         if must_wait:
             warn(f"its healthCheckNodePort is ignored: a namespace may have {NAMESPACE_HEALTH_PORTS_MAX}")
         elif port:
-            self.checked[key] = port, count_local_endpoints(behind)
+            self.checked[key] = port, count_local_endpoints(backends)
 
 
 def _update_index(users: dict[str, list[Key]], key: Key, before: Iterable[str], after: Iterable[str]) -> set[str]:
