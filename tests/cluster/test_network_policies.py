@@ -93,6 +93,7 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
     first = eventually(lambda: real.kubectl("logs", "-n", "inside", "early").out)
     assert "hello" not in first, "a new pod is isolated from its first packet"
     assert server in run(*real.prefix, "nft", "list", "set", "bridge", "knarr-policies", "addresses").out
+    eventually(lambda: server in run(*real.prefix, "nft", "list", "map", "inet", "knarr-connections", "pods").out)
 
     real.ok("delete", "networkpolicies", "--all", "-n", "inside")
     assert eventually(lambda: who_reaches(real, server) == set(CLIENTS))
