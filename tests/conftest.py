@@ -22,6 +22,8 @@ from tests.support.targets import Target, given
 # The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+# Collect garbage less often than by default. Many tests build large syntax trees and documents.
+gc.set_threshold(20_000, 20, 50)
 
 hypothesis.settings.register_profile(
     "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], print_blob=True

@@ -27,6 +27,8 @@ done
 seed=${SEED:-1}
 # The wheel, the tests and clippy share one target directory and one profile.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
+# Nothing is measured here, so the Go programs are built quickly. They also collect garbage less often.
+export QUICK_BUILD=1 GOGC=400
 cores=$(nproc)
 [ "$cores" -le 8 ] || cores=8 # tests/support/clusters.py has ports for 16 processes
 CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --release --locked -q'
@@ -107,8 +109,8 @@ prepare_all() {
     ! is_selected quick lint python rust || "$go" mod download $GO_MODULES
 }
 
-# The limits only end what hangs. pytest then prints a traceback, and cargo has named the test.
-cargo_test() { timeout --foreground 3600 $CARGO_TEST "$@"; }
+cargo_test() { $CARGO_TEST "$@" --no-run --message-format=json-render-diagnostics | sh tests/support/crate_tests.sh; }
+# The time limit only ends a test that hangs. pytest then prints a traceback.
 pytest() {
     python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" --dist loadfile --no-loadscope-reorder --durations=10 "$@"
 }
@@ -118,24 +120,33 @@ compile_in_advance() { ! is_selected rust || in_advance $CARGO_TEST $CRATES --te
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 
 prepare_lint() { get_programs actionlint cargo-deny; }
-run_lint() {
-    cargo fmt --all --check &&
-        ruff check -q . &&
+lint_python() {
+    ruff check -q . &&
         ruff format -q --check . &&
-        "$(program_path actionlint)" -shellcheck= -pyflakes= .github/workflows/*.yml &&
-        "$(program_path cargo-deny)" --locked check bans licenses sources &&
         mypy -p knarr -p tools &&
         lint-imports &&
-        python -m tools generate --check &&
+        { is_selected python || python -m tools generate --check; } # tests/tidy makes the same check
+}
+lint_other_languages() {
+    cargo fmt --all --check &&
+        "$(program_path actionlint)" -shellcheck= -pyflakes= .github/workflows/*.yml &&
+        "$(program_path cargo-deny)" --locked check bans licenses sources &&
         sh python/dashboard-ui/build.sh --check &&
         $CLIPPY
+}
+run_lint() {
+    lint_python &
+    python_linter=$!
+    lint_other_languages
+    other_status=$?
+    wait $python_linter && [ $other_status = 0 ]
 }
 
 prepare_rust() {
     use_etcd
     $CARGO_TEST $CRATES --tests --no-run
 }
-run_rust() { cargo_test $CRATES --tests --no-fail-fast; }
+run_rust() { cargo_test $CRATES --tests; }
 
 prepare_sim() { $CARGO_TEST -p knarr-sim --no-run; }
 run_sim() { cargo_test -p knarr-sim; }

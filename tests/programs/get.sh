@@ -23,6 +23,7 @@
 #       only from conda-forge: Debian's build has no discovery in Kubernetes
 #   promtool
 #       from Debian's package, which is only unpacked, in the version that apt has
+# QUICK_BUILD=1: builds etcd and the receivers of logs in half the time, without inlining. Benchmarks never get these slower copies.
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -88,6 +89,9 @@ conda_version=$version
 # conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
 [ $project != kubernetes ] || conda_version=${version%.*}
 directory=$PWD/.cache/programs/$project-$conda_version
+case ${QUICK_BUILD:-}:$project in
+1:etcd | 1:victoria-logs | 1:fluentforward) [ -d "$directory" ] || directory=$directory-quick ;;
+esac
 program=$directory/$name
 
 from_conda_forge() {
@@ -145,6 +149,7 @@ from_go_module() {
     gcflags=-dwarf=false
     # Nothing measures these programs, and they compile faster without optimization.
     case $project:$conda_package in kubernetes: | metrics-server: | coredns:) gcflags="-N -l $gcflags" ;; esac
+    case $directory in *-quick) gcflags="-l -c=1 $gcflags" && export GOGC=off GOMEMLIMIT=1GiB ;; esac
     "$go" "$@" -gcflags "all=$gcflags" -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }

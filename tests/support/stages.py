@@ -9,7 +9,7 @@ import re
 from pathlib import Path
 
 LONG = [line for line in (Path(__file__).parents[1] / "long.txt").read_text().splitlines() if line and line[0] != "#"]
-# The stage `quick` leaves these to the stage `python`. They search at random, run mypy or start many servers.
+# `quick` leaves these to the stage `python`. They search at random, run mypy, start many servers or wait.
 SLOW = [
     "unit/load/test_run.py",
     "unit/*/test_odd_*.py",
@@ -19,6 +19,12 @@ SLOW = [
     "unit/controllers/test_server.py",
     "tidy/test_core.py",
     "tidy/test_generated.py",
+    "tidy/test_suite.py::test_every_script_and_benchmark_can_be_imported",
+    "unit/agent/test_tokens.py::test_the_agent_renews_by_itself",
+    "unit/apiserver/test_quota.py::test_history_is_compacted",
+    "unit/client/test_http.py::test_a_follower_returns_as_soon_as",
+    "unit/cluster/test_backups.py::test_a_kill_at_any_step",
+    "unit/test_core_log.py::test_members_elections_and_an_outage",
 ]
 # These start first, so that all processes of pytest finish at about the same time.
 LONGEST_FILES = [
@@ -36,6 +42,8 @@ LONGEST_FILES = [
     "cluster/test_join.py",
     "cluster/test_join_hosts.py",
     "cluster/test_services_recording.py",
+    "cluster/test_address_and_clock.py",
+    "chaos/drill/test_drill.py",
     "cluster/test_etcd.py",
     "cluster/test_node_life.py",
     "cluster/test_masters_lead.py",
