@@ -6,16 +6,15 @@ from knarr.declare.rules import (
     apply,
     at,
     between,
-    is_set,
     label_selector,
     meta_create,
     meta_update,
     native,
     one_of,
+    one_of_pointer,
     required,
     text,
     unique,
-    when,
 )
 
 _GROUP = "io.k8s.api.admissionregistration.v1"
@@ -93,7 +92,7 @@ def _webhook_rules(type_: str, *, mutating: bool) -> TypeRules:
             at("failurePolicy", one_of("Fail", "Ignore")),
             at("matchPolicy", one_of("Equivalent", "Exact")),
             at("sideEffects", required("must specify one of None, NoneOnDryRun", pointer=True)),
-            at("sideEffects", when(is_set(pointer=True), one_of("None", "NoneOnDryRun"))),
+            at("sideEffects", one_of_pointer("None", "NoneOnDryRun")),
             at("timeoutSeconds", between(1, 30, detail="the timeout value must be between 1 and 30 seconds")),
             *(at(selector, label_selector()) for selector in selectors),
             *reinvocation,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from knarr.api._shared.shorthands import fail_at, if_present, non_negative
 from knarr.declare import AGE, NAME, Column, TypeRules, native_default, set_to
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -10,7 +11,6 @@ from knarr.declare.rules import (
     apply,
     at,
     between,
-    fail,
     first,
     is_set,
     is_value,
@@ -18,6 +18,7 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    one_of_pointer,
     over,
     quantity,
     required,
@@ -47,7 +48,7 @@ _TARGET = TypeRules(
         at(
             "type",
             one_of(
-                *("Utilization", "Value", "AverageValue"), invalid="must be either Utilization, Value, or AverageValue"
+                "Utilization", "Value", "AverageValue", invalid="must be either Utilization, Value, or AverageValue"
             ),
         ),
         at("value", native("positiveQuantity")),
@@ -56,36 +57,37 @@ _TARGET = TypeRules(
     ),
 )
 
-_VALUES = not_(any_of(is_set("target.value", pointer=True), is_set("target.averageValue", pointer=True)))
+_NO_TARGET_VALUE = not_(any_of(is_set("target.value", pointer=True), is_set("target.averageValue", pointer=True)))
 _METRIC = (at("metric.name", _name_rule("must specify a metric name")), at("target", apply("MetricTarget")))
 _RESOURCE = (
     at("target", apply("MetricTarget")),
     when(
         not_(any_of(is_set("target.averageUtilization", pointer=True), is_set("target.averageValue", pointer=True))),
-        at("target.averageUtilization", fail("required", "must set either a target raw value or a target utilization")),
+        fail_at("target.averageUtilization", "required", "must set either a target raw value or a target utilization"),
     ),
     when(
         all_of(is_set("target.averageUtilization", pointer=True), is_set("target.averageValue", pointer=True)),
-        at("target.averageValue", fail("forbidden", "may not set both a target raw value and a target utilization")),
+        fail_at("target.averageValue", "forbidden", "may not set both a target raw value and a target utilization"),
     ),
 )
 _SOURCES: dict[str, tuple[Node, ...]] = {
     "object": (
         at("describedObject", *_REFERENCE, at("apiVersion", native("groupVersion"))),
         *_METRIC,
-        when(_VALUES, at("target.averageValue", fail("required", "must set either a target value or averageValue"))),
+        when(
+            _NO_TARGET_VALUE,
+            fail_at("target.averageValue", "required", "must set either a target value or averageValue"),
+        ),
     ),
     "external": (
         *_METRIC,
         when(
-            _VALUES,
-            at(
-                "target.averageValue", fail("required", "must set either a target value for metric or a per-pod target")
-            ),
+            _NO_TARGET_VALUE,
+            fail_at("target.averageValue", "required", "must set either a target value for metric or a per-pod target"),
         ),
         when(
             all_of(is_set("target.value", pointer=True), is_set("target.averageValue", pointer=True)),
-            at("target.value", fail("forbidden", "may not set both a target value for metric and a per-pod target")),
+            fail_at("target.value", "forbidden", "may not set both a target value for metric and a per-pod target"),
         ),
     ),
     "pods": (
@@ -104,8 +106,8 @@ _SOURCES: dict[str, tuple[Node, ...]] = {
 def _metric_source_rule() -> Node:
     """Return a rule that validates the first metric source that is set, even if `type` names another source."""
     rules: tuple[Node, ...] = ()
-    for name, of in reversed(_SOURCES.items()):
-        rules = (when(is_set(name, pointer=True), at(name, *of), otherwise=rules),)
+    for name, source_rules in reversed(_SOURCES.items()):
+        rules = (when(is_set(name, pointer=True), at(name, *source_rules), otherwise=rules),)
     return rules[0]
 
 
@@ -117,7 +119,7 @@ _SCALING = TypeRules(
             between(0, detail="must be greater than or equal to zero"),
             between(high=_WINDOW_MAX),
         ),
-        at("selectPolicy", when(is_set(pointer=True), one_of("Disabled", "Max", "Min"))),
+        at("selectPolicy", one_of_pointer("Disabled", "Max", "Min")),
         at("policies", required("must specify at least one Policy")),
         at(
             "policies[*]",
@@ -142,7 +144,7 @@ AUTOSCALER_SPEC = TypeRules(
         at("maxReplicas", between(1, zero=True)),
         when(
             over("minReplicas", "$.maxReplicas"),
-            at("maxReplicas", fail("invalid", "must be greater than or equal to `minReplicas`")),
+            fail_at("maxReplicas", "invalid", "must be greater than or equal to `minReplicas`"),
         ),
         at("scaleTargetRef", *_REFERENCE),
         native("autoscalerTarget"),
@@ -155,32 +157,26 @@ AUTOSCALER_SPEC = TypeRules(
         ),
         when(
             all_of(is_value("minReplicas", 0), not_(some("metrics", "type", "Object", "External"))),
-            at(
+            fail_at(
                 "metrics",
-                fail(
-                    "forbidden",
-                    "must specify at least one Object or External metric to support scaling to zero replicas",
-                ),
+                "forbidden",
+                "must specify at least one Object or External metric to support scaling to zero replicas",
             ),
         ),
-        at("behavior.scaleUp", when(is_set(pointer=True), apply("HPAScalingRules"))),
-        at("behavior.scaleDown", when(is_set(pointer=True), apply("HPAScalingRules"))),
+        if_present("behavior.scaleUp", apply("HPAScalingRules")),
+        if_present("behavior.scaleDown", apply("HPAScalingRules")),
     ),
     uses=(_TARGET, _SCALING),
 )
 
-AUTOSCALER_STATUS = (
-    meta_update(),
-    at("status.currentReplicas", between(0)),
-    at("status.desiredReplicas", between(0)),
-)
+AUTOSCALER_STATUS = (meta_update(), *non_negative("status.currentReplicas", "status.desiredReplicas"))
 
 AUTOSCALER_COLUMNS = (
     NAME,
     Column("Reference", of="spec.scaleTargetRef", cell="autoscaler.reference"),
     Column("Targets", "What the metrics are, and what they should be.", cell="autoscaler.metrics"),
-    Column("MinPods", of="spec.minReplicas", path="spec.minReplicas", default="<unset>"),
-    Column("MaxPods", of="spec.maxReplicas", path="spec.maxReplicas", cell="integer"),
-    Column("Replicas", of="status.currentReplicas", path="status.currentReplicas", cell="integer"),
+    Column("MinPods", path="spec.minReplicas", default="<unset>"),
+    Column("MaxPods", path="spec.maxReplicas", cell="integer"),
+    Column("Replicas", path="status.currentReplicas", cell="integer"),
     AGE,
 )

@@ -1,5 +1,6 @@
 """PersistentVolumeClaimSpec, which claims, a StatefulSet's claim templates and a pod's ephemeral volumes share."""
 
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import TypeRules, set_to
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -13,7 +14,7 @@ from knarr.declare.rules import (
     label_selector,
     native,
     not_,
-    one_of,
+    one_of_pointer,
     required,
     same,
     text,
@@ -50,9 +51,9 @@ CLAIM_SPEC = TypeRules(
         at("accessModes", native("accessModes")),
         native("claimedStorage"),
         at("storageClassName", text("dns1123Subdomain")),
-        at("volumeMode", when(is_set(pointer=True), one_of("Block", "Filesystem"))),
-        at("dataSource", when(is_set(pointer=True), *_data_source_rules())),
-        at("dataSourceRef", when(is_set(pointer=True), *_data_source_rules(at("namespace", text("dns1123Label"))))),
+        at("volumeMode", one_of_pointer("Block", "Filesystem")),
+        if_present("dataSource", *_data_source_rules()),
+        if_present("dataSourceRef", *_data_source_rules(at("namespace", text("dns1123Label")))),
         # Kubernetes passes the field's path as the invalid value, which its messages print as {}.
         when(
             all_of(_BOTH, is_set("dataSourceRef.namespace")),
@@ -71,5 +72,3 @@ CLASS_ANNOTATION_WARNING = at(
     "metadata.annotations[volume.beta.kubernetes.io/storage-class]",
     forbidden_pointer('deprecated since v1.8; use "storageClassName" attribute instead'),
 )
-
-__all__ = ["CLAIM_SPEC", "CLASS_ANNOTATION_WARNING"]

@@ -1,5 +1,8 @@
 """Containers: ports, environment, resources, and fields that only main or only init containers may have."""
 
+from knarr.api._shared.probe import LIFECYCLE, ONCE_PROBE, READINESS_PROBE
+from knarr.api._shared.security import SECURITY_CONTEXT
+from knarr.api._shared.shorthands import field_defaults, if_present
 from knarr.declare import TypeRules, native_default, set_to
 from knarr.declare.rules import (
     apply,
@@ -21,9 +24,6 @@ from knarr.declare.rules import (
     when,
 )
 
-from .probe import LIFECYCLE, ONCE_PROBE, READINESS_PROBE
-from .security import SECURITY_CONTEXT
-
 CONTAINER_PORT = TypeRules(
     "ContainerPort",
     type="io.k8s.api.core.v1.ContainerPort",
@@ -36,11 +36,7 @@ CONTAINER_PORT = TypeRules(
     ),
 )
 
-OBJECT_FIELD_SELECTOR = TypeRules(
-    "ObjectFieldSelector",
-    type="io.k8s.api.core.v1.ObjectFieldSelector",
-    defaults=(set_to("apiVersion", "v1"),),
-)
+OBJECT_FIELD_SELECTOR = field_defaults("ObjectFieldSelector", apiVersion="v1")
 
 KEY_SELECTOR = TypeRules(
     "KeySelector",
@@ -50,6 +46,8 @@ KEY_SELECTOR = TypeRules(
     ),
 )
 
+_VALUE_SOURCES = ("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef")
+
 ENV_VAR = TypeRules(
     "EnvVar",
     rules=(
@@ -58,15 +56,13 @@ ENV_VAR = TypeRules(
             is_set("valueFrom", pointer=True),
             at(
                 "valueFrom",
-                at("fieldRef", when(is_set(pointer=True), native("fieldRef"))),
-                at("resourceFieldRef", when(is_set(pointer=True), native("resourceFieldRef"))),
-                at("configMapKeyRef", when(is_set(pointer=True), apply("KeySelector"))),
-                at("secretKeyRef", when(is_set(pointer=True), apply("KeySelector"))),
+                if_present("fieldRef", native("fieldRef")),
+                if_present("resourceFieldRef", native("resourceFieldRef")),
+                if_present("configMapKeyRef", apply("KeySelector")),
+                if_present("secretKeyRef", apply("KeySelector")),
                 first(
                     when(
-                        count_of(
-                            ("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"), 0, 0
-                        ),
+                        count_of(_VALUE_SOURCES, 0, 0),
                         fail(
                             "invalid",
                             "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`",
@@ -77,7 +73,7 @@ ENV_VAR = TypeRules(
                         is_set("$.value"), fail("invalid", "may not be specified when `value` is not empty", value="")
                     ),
                     when(
-                        count_of(("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"), 2),
+                        count_of(_VALUE_SOURCES, 2),
                         fail("invalid", "may not have more than one field specified at a time", value=""),
                     ),
                 ),
@@ -107,26 +103,22 @@ CONTAINER = TypeRules(
         at("imagePullPolicy", one_of("Always", "IfNotPresent", "Never", required=True)),
         at("resources", native("resources")),
         native("resizePolicy"),
-        at("securityContext", when(is_set(pointer=True), apply("SecurityContext"))),
+        if_present("securityContext", apply("SecurityContext")),
     ),
     uses=(CONTAINER_PORT, ENV_VAR, SECURITY_CONTEXT),
 )
 
 _PROBES = (
-    at("lifecycle", when(is_set(pointer=True), apply("Lifecycle"))),
-    at("livenessProbe", when(is_set(pointer=True), apply("Probe.once"))),
-    at("readinessProbe", when(is_set(pointer=True), apply("Probe.readiness"))),
-    at("startupProbe", when(is_set(pointer=True), apply("Probe.once"))),
+    if_present("lifecycle", apply("Lifecycle")),
+    if_present("livenessProbe", apply("Probe.once")),
+    if_present("readinessProbe", apply("Probe.readiness")),
+    if_present("startupProbe", apply("Probe.once")),
 )
 
 _ONLY_SIDECARS = "may not be set for init containers without restartPolicy=Always"
 
 #: The rules of a PodSpec's `containers`, beyond those of every container. `$` is the container.
-MAIN_CONTAINER = TypeRules(
-    "Container.main",
-    rules=(*_PROBES,),
-    uses=(LIFECYCLE, ONCE_PROBE, READINESS_PROBE),
-)
+MAIN_CONTAINER = TypeRules("Container.main", rules=_PROBES, uses=(LIFECYCLE, ONCE_PROBE, READINESS_PROBE))
 
 INIT_CONTAINER = TypeRules(
     "Container.init",
@@ -156,12 +148,6 @@ EPHEMERAL_CONTAINER = TypeRules(
             for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
         ),
         at("image", native("trimmed")),
-        at(
-            "volumeMounts[*]",
-            at("subPath", forbidden(_NOT_EPHEMERAL)),
-            at("subPathExpr", forbidden(_NOT_EPHEMERAL)),
-        ),
+        at("volumeMounts[*]", *(at(field, forbidden(_NOT_EPHEMERAL)) for field in ("subPath", "subPathExpr"))),
     ),
 )
-
-__all__ = ["CONTAINER", "EPHEMERAL_CONTAINER", "INIT_CONTAINER", "MAIN_CONTAINER"]

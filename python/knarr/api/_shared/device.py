@@ -1,6 +1,7 @@
 """The common parts of device claims and classes. The expressions that select devices are stored unchanged, for the
 component that allocates devices."""
 
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import TypeRules, set_to
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -32,7 +33,7 @@ _EXPRESSION = when(is_set(), at_most(_EXPRESSION_MAX), otherwise=[fail("invalid"
 _EFFECTS = ("NoExecute", "NoSchedule")
 
 
-def some(path: str, limit: int, *rules: Node, key: str = "") -> Node:
+def bounded_list(path: str, limit: int, *rules: Node, key: str = "") -> Node:
     """Validate a list of at most `limit` items. If `key` is given, that field must be unique."""
     return at(path, at("[*]", *rules), at_most(limit), *((unique(key, report=key),) if key else ()))
 
@@ -40,7 +41,7 @@ def some(path: str, limit: int, *rules: Node, key: str = "") -> Node:
 #: A list of references to requests, by name.
 REQUESTS = at("requests", at("[*]", native("deviceRequestRef")), at_most(32), unique())
 
-SELECTORS = some("selectors", 32, at("cel", first(required(pointer=True), at("expression", _EXPRESSION))))
+SELECTORS = bounded_list("selectors", 32, at("cel", first(required(pointer=True), at("expression", _EXPRESSION))))
 
 #: Validates opaque, driver-specific configuration.
 CONFIGURATION = at(
@@ -57,7 +58,7 @@ TOLERATION = TypeRules(
         at("key", text("qualifiedName")),
         when(
             all_of(is_value("operator", "Exists"), is_set("value")),
-            at("value", fail("invalid", "must be empty for operator `Exists`")),
+            fail_at("value", "invalid", "must be empty for operator `Exists`"),
         ),
         when(is_value("operator", "Equal"), at("value", text("labelValue"))),
         at("operator", one_of("Equal", "Exists", required=True)),
@@ -85,11 +86,11 @@ DEVICES = TypeRules(
         SELECTORS,
         when(
             all_of(is_value("allocationMode", "All"), is_set("count", pointer=True)),
-            at("count", fail("invalid", "must not be specified when allocationMode is 'All'")),
+            fail_at("count", "invalid", "must not be specified when allocationMode is 'All'"),
         ),
         when(
             all_of(is_value("allocationMode", "ExactCount"), less("count", 1)),
-            at("count", fail("invalid", "must be greater than zero")),
+            fail_at("count", "invalid", "must be greater than zero"),
         ),
         at("allocationMode", one_of("All", "ExactCount")),
         at("tolerations[*]", apply("DeviceToleration")),
@@ -102,13 +103,13 @@ _EXACTLY_ONE = "exactly one of `exactly` or `firstAvailable` is required"
 CLAIM = TypeRules(
     "DeviceClaim",
     rules=(
-        some(
+        bounded_list(
             "requests",
             32,
             at("name", text("dns1123Label", empty=True)),
             at("firstAvailable", when(is_set(), at_most(8), unique("name", report="name"))),
             at("firstAvailable[*]", at("name", text("dns1123Label", empty=True)), apply("RequestedDevices")),
-            at("exactly", when(is_set(pointer=True), apply("RequestedDevices"))),
+            if_present("exactly", apply("RequestedDevices")),
             when(all_of(is_unset("exactly", pointer=True), is_unset("firstAvailable")), fail("required", _EXACTLY_ONE)),
             when(
                 all_of(is_set("exactly", pointer=True), is_set("firstAvailable")),
@@ -116,7 +117,7 @@ CLAIM = TypeRules(
             ),
             key="name",
         ),
-        some(
+        bounded_list(
             "constraints",
             32,
             REQUESTS,
@@ -127,14 +128,12 @@ CLAIM = TypeRules(
                     when(
                         is_set("distinctAttribute", pointer=True),
                         at("distinctAttribute", native("deviceAttributeName", full=True)),
-                        otherwise=[at("matchAttribute", fail("required"))],
+                        otherwise=[fail_at("matchAttribute", "required")],
                     )
                 ],
             ),
         ),
-        some("config", 32, REQUESTS, CONFIGURATION),
+        bounded_list("config", 32, REQUESTS, CONFIGURATION),
     ),
     uses=(DEVICES,),
 )
-
-__all__ = ["CLAIM", "CONFIGURATION", "REQUESTS", "SELECTORS", "some"]

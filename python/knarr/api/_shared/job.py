@@ -1,5 +1,7 @@
 """JobSpec, which a Job and the template in a CronJob share."""
 
+from knarr.api._shared.pod_spec import POD_TEMPLATE
+from knarr.api._shared.shorthands import fail_at, if_present, non_negative, unless_unchanged
 from knarr.declare import TypeRules, set_to
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -16,14 +18,11 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    one_of_pointer,
     over,
     required,
-    same,
-    updating,
     when,
 )
-
-from .pod_spec import POD_TEMPLATE
 
 _INDEXED_MAX = 100_000  # limits parallelism and maxFailedIndexes, to keep the status small
 _MANY_COMPLETIONS = 100_000  # above this, Jobs with backoffLimitPerIndex are limited to _MANY_MAX
@@ -52,7 +51,7 @@ _INDEXED = (
     ),
     when(
         all_of(is_set("completions", pointer=True), over("maxFailedIndexes", "completions")),
-        at("maxFailedIndexes", fail("invalid", "must be less than or equal to completions")),
+        fail_at("maxFailedIndexes", "invalid", "must be less than or equal to completions"),
     ),
     at("maxFailedIndexes", between(high=_INDEXED_MAX)),
     when(
@@ -69,14 +68,13 @@ _INDEXED = (
 _RESTART = first(
     when(
         is_value("template.spec.restartPolicy", "Always", "", None),
-        at("template.spec.restartPolicy", fail("required", 'valid values: "OnFailure", "Never"')),
+        fail_at("template.spec.restartPolicy", "required", 'valid values: "OnFailure", "Never"'),
     ),
     at("template.spec.restartPolicy", one_of("OnFailure", "Never")),
     when(
         all_of(is_set("podFailurePolicy", pointer=True), not_(is_value("template.spec.restartPolicy", "Never"))),
-        at(
-            "template.spec.restartPolicy",
-            fail("invalid", 'only "Never" is supported when podFailurePolicy is specified'),
+        fail_at(
+            "template.spec.restartPolicy", "invalid", 'only "Never" is supported when podFailurePolicy is specified'
         ),
     ),
 )
@@ -84,43 +82,37 @@ _RESTART = first(
 JOB_SPEC = TypeRules(
     "JobSpec",
     rules=(
-        *(
-            at(field, between(0))
-            for field in (
-                "parallelism",
-                "completions",
-                "activeDeadlineSeconds",
-                "backoffLimit",
-                "ttlSecondsAfterFinished",
-                "backoffLimitPerIndex",
-                "maxFailedIndexes",
-            )
+        *non_negative(
+            "parallelism",
+            "completions",
+            "activeDeadlineSeconds",
+            "backoffLimit",
+            "ttlSecondsAfterFinished",
+            "backoffLimitPerIndex",
+            "maxFailedIndexes",
         ),
         when(
             all_of(is_set("maxFailedIndexes", pointer=True), is_unset("backoffLimitPerIndex", pointer=True)),
-            at("backoffLimitPerIndex", fail("required", "when maxFailedIndexes is specified")),
+            fail_at("backoffLimitPerIndex", "required", "when maxFailedIndexes is specified"),
         ),
-        at("managedBy", when(is_set(pointer=True), native("jobManagedBy"))),
-        at("completionMode", when(is_set(pointer=True), one_of("NonIndexed", "Indexed"))),
+        if_present("managedBy", native("jobManagedBy")),
+        at("completionMode", one_of_pointer("NonIndexed", "Indexed")),
         when(is_value("completionMode", "Indexed"), *_INDEXED),
         when(
             is_value("completionMode", "NonIndexed", None),
             *(
-                at(field, when(is_set(pointer=True), fail("invalid", "requires indexed completion mode")))
+                if_present(field, fail("invalid", "requires indexed completion mode"))
                 for field in ("backoffLimitPerIndex", "maxFailedIndexes")
             ),
         ),
         when(is_set("podFailurePolicy", pointer=True), native("jobFailurePolicy")),
         when(is_set("successPolicy", pointer=True), native("jobSuccessPolicy")),
-        at(
+        if_present(
             "podReplacementPolicy",
             when(
-                is_set(pointer=True),
-                when(
-                    is_set("$.podFailurePolicy", pointer=True),
-                    one_of("Failed"),
-                    otherwise=[one_of("Failed", "TerminatingOrFailed")],
-                ),
+                is_set("$.podFailurePolicy", pointer=True),
+                one_of("Failed"),
+                otherwise=[one_of("Failed", "TerminatingOrFailed")],
             ),
         ),
         at("template", apply("PodTemplateSpec")),
@@ -150,7 +142,4 @@ def job_warnings(spec: str) -> Node:
         ),
         at(f"{spec}.template", native("podWarnings")),
     )
-    return when(all_of(updating(), same("spec", "old:spec")), otherwise=rules)
-
-
-__all__ = ["JOB_SPEC", "job_warnings"]
+    return unless_unchanged("spec", *rules)

@@ -1,10 +1,10 @@
 """The volume sources of a PersistentVolume, also used by a VolumeAttachment's inline volume."""
 
+from knarr.api._shared.shorthands import fail_at, field_defaults, if_present
+from knarr.api._shared.volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, iscsi, secret_ref
 from knarr.declare import TypeRules
 from knarr.declare.json import Nodes
 from knarr.declare.rules import all_of, at, fail, is_set, is_unset, is_value, name, native, required, text, union, when
-
-from .volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, field_defaults, iscsi, secret_ref
 
 #: The volume sources, in the order in which Kubernetes validates them.
 _ORDER = (
@@ -31,7 +31,7 @@ _OWN: dict[str, Nodes] = {
     ),
     "iscsi": (*iscsi(persistent=True), secret_ref("name")),
     "cinder": (*SOURCES["cinder"], secret_ref("namespace")),
-    "azureFile": (*SOURCES["azureFile"], at("secretNamespace", when(is_set(pointer=True), required()))),
+    "azureFile": (*SOURCES["azureFile"], if_present("secretNamespace", required())),
     "local": (at("path", required(), text("noBacksteps")),),
     "storageos": (*SOURCES["storageos"], secret_ref("namespace")),
     "csi": (
@@ -50,7 +50,7 @@ ONE_SOURCE = (
     when(is_set("iscsi.initiatorName", pointer=True), native("iscsiLength", persistent=True)),
     when(
         all_of(is_set("local", pointer=True), is_unset("nodeAffinity", pointer=True)),
-        at("nodeAffinity", fail("required", "Local volume requires node affinity")),
+        fail_at("nodeAffinity", "required", "Local volume requires node affinity"),
     ),
 )
 
@@ -61,5 +61,3 @@ SOURCE_DEFAULTS: tuple[TypeRules, ...] = (
     field_defaults("ISCSIPersistentVolumeSource", iscsiInterface="default"),
     field_defaults("ScaleIOPersistentVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
 )
-
-__all__ = ["MEMBERS", "ONE_SOURCE", "SOURCE_DEFAULTS"]

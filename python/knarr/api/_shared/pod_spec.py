@@ -1,5 +1,10 @@
 """PodSpec and PodTemplateSpec, which Pod and all kinds that create pods share."""
 
+from knarr.api._shared.container import CONTAINER, INIT_CONTAINER, MAIN_CONTAINER
+from knarr.api._shared.scheduling import NODE_AFFINITY, POD_AFFINITY, SPREAD, TOLERATION
+from knarr.api._shared.security import OPERATING_SYSTEM, POD_SECURITY_CONTEXT, in_containers
+from knarr.api._shared.shorthands import fail_at, if_present
+from knarr.api._shared.volume import VOLUME
 from knarr.declare import TypeRules, clear, copy, each, set_to, steps
 from knarr.declare.rules import (
     all_of,
@@ -25,11 +30,6 @@ from knarr.declare.rules import (
     unique,
     when,
 )
-
-from .container import CONTAINER, INIT_CONTAINER, MAIN_CONTAINER
-from .scheduling import NODE_AFFINITY, POD_AFFINITY, SPREAD, TOLERATION
-from .security import OPERATING_SYSTEM, POD_SECURITY_CONTEXT, in_containers
-from .volume import VOLUME
 
 _NAMESERVERS_MAX = 3
 _SEARCHES_MAX = 32
@@ -110,7 +110,7 @@ POD_SPEC = TypeRules(
         ),
         at("initContainers", at("[*]", apply("Container"), apply("Container.init")), native("initHostPorts")),
         native("initNames"),
-        at("resources", when(is_set(pointer=True), _POD_RESOURCES)),
+        if_present("resources", _POD_RESOURCES),
         when(is_value("hostNetwork", True), native("hostNetworkPorts")),
         at("restartPolicy", one_of("Always", "OnFailure", "Never", required=True)),
         at("dnsPolicy", one_of("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None", required=True)),
@@ -132,13 +132,14 @@ POD_SPEC = TypeRules(
         first(
             when(
                 all_of(is_value("dnsPolicy", "None"), is_unset("dnsConfig", pointer=True)),
-                at("dnsConfig", fail("required", "must provide `dnsConfig` when `dnsPolicy` is None")),
+                fail_at("dnsConfig", "required", "must provide `dnsConfig` when `dnsPolicy` is None"),
             ),
             when(
                 all_of(is_value("dnsPolicy", "None"), is_unset("dnsConfig.nameservers")),
-                at(
+                fail_at(
                     "dnsConfig.nameservers",
-                    fail("required", "must provide at least one DNS nameserver when `dnsPolicy` is None"),
+                    "required",
+                    "must provide at least one DNS nameserver when `dnsPolicy` is None",
                 ),
             ),
             at("dnsConfig", apply("PodSpec.dnsConfig")),
@@ -176,7 +177,7 @@ POD_SPEC = TypeRules(
         ),
         at("priorityClassName", text("dns1123Subdomain")),
         at("runtimeClassName", text_pointer("dns1123Subdomain")),
-        at("preemptionPolicy", when(is_set(pointer=True), one_of("PreemptLowerPriority", "Never", required=True))),
+        if_present("preemptionPolicy", one_of("PreemptLowerPriority", "Never", required=True)),
         at("overhead", when(is_set(), native("overhead"))),
         when(is_set("os", pointer=True), apply("PodSpec.os")),
     ),
@@ -206,5 +207,3 @@ POD_TEMPLATE = TypeRules(
     ),
     uses=(POD_SPEC,),
 )
-
-__all__ = ["DROP_GATED", "POD_SPEC", "POD_TEMPLATE"]

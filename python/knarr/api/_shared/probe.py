@@ -1,5 +1,6 @@
 """Probes and lifecycle handlers."""
 
+from knarr.api._shared.shorthands import fail_at, if_present, non_negative
 from knarr.declare import TypeRules, set_to
 from knarr.declare.json import Nodes
 from knarr.declare.rules import (
@@ -7,7 +8,6 @@ from knarr.declare.rules import (
     at,
     between,
     fail,
-    is_set,
     is_unset,
     is_value,
     native,
@@ -56,11 +56,7 @@ PROBE = TypeRules(
     ),
     rules=(
         union({**_COMMON, "grpc": (at("port", native("portNumberOrName")),)}, many=_MANY_HANDLERS, none=_NO_HANDLER),
-        at("initialDelaySeconds", between(0)),
-        at("timeoutSeconds", between(0)),
-        at("periodSeconds", between(0)),
-        at("successThreshold", between(0)),
-        at("failureThreshold", between(0)),
+        *non_negative("initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"),
         at("terminationGracePeriodSeconds", between(1)),
     ),
     uses=(HTTP_GET_ACTION,),
@@ -71,7 +67,7 @@ ONCE_PROBE = TypeRules(
     "Probe.once",
     rules=(
         apply("Probe"),
-        when(not_(is_value("successThreshold", 1)), at("successThreshold", fail("invalid", "must be 1"))),
+        when(not_(is_value("successThreshold", 1)), fail_at("successThreshold", "invalid", "must be 1")),
     ),
     uses=(PROBE,),
 )
@@ -80,10 +76,7 @@ READINESS_PROBE = TypeRules(
     "Probe.readiness",
     rules=(
         apply("Probe"),
-        at(
-            "terminationGracePeriodSeconds",
-            when(is_set(pointer=True), fail("invalid", "must not be set for readinessProbes")),
-        ),
+        if_present("terminationGracePeriodSeconds", fail("invalid", "must not be set for readinessProbes")),
     ),
     uses=(PROBE,),
 )
@@ -108,36 +101,9 @@ _SIGNALS = [
     "SIGPWR",
     "SIGQUIT",
     "SIGRTMAX",
-    "SIGRTMAX-1",
-    "SIGRTMAX-10",
-    "SIGRTMAX-11",
-    "SIGRTMAX-12",
-    "SIGRTMAX-13",
-    "SIGRTMAX-14",
-    "SIGRTMAX-2",
-    "SIGRTMAX-3",
-    "SIGRTMAX-4",
-    "SIGRTMAX-5",
-    "SIGRTMAX-6",
-    "SIGRTMAX-7",
-    "SIGRTMAX-8",
-    "SIGRTMAX-9",
+    *(f"SIGRTMAX-{offset}" for offset in range(1, 15)),
     "SIGRTMIN",
-    "SIGRTMIN+1",
-    "SIGRTMIN+10",
-    "SIGRTMIN+11",
-    "SIGRTMIN+12",
-    "SIGRTMIN+13",
-    "SIGRTMIN+14",
-    "SIGRTMIN+15",
-    "SIGRTMIN+2",
-    "SIGRTMIN+3",
-    "SIGRTMIN+4",
-    "SIGRTMIN+5",
-    "SIGRTMIN+6",
-    "SIGRTMIN+7",
-    "SIGRTMIN+8",
-    "SIGRTMIN+9",
+    *(f"SIGRTMIN+{offset}" for offset in range(1, 16)),
     "SIGSEGV",
     "SIGSTKFLT",
     "SIGSTOP",
@@ -159,23 +125,18 @@ _SIGNALS = [
 LIFECYCLE = TypeRules(
     "Lifecycle",
     rules=(
-        at("postStart", when(is_set(pointer=True), apply("LifecycleHandler"))),
-        at("preStop", when(is_set(pointer=True), apply("LifecycleHandler"))),
-        at(
+        if_present("postStart", apply("LifecycleHandler")),
+        if_present("preStop", apply("LifecycleHandler")),
+        if_present(
             "stopSignal",
             when(
-                is_set(pointer=True),
-                when(
-                    # `$$$` is the PodSpec: it applies Container, which applies Lifecycle.
-                    is_unset("$$$.os.name"),
-                    fail("forbidden", "may not be set for containers with empty `spec.os.name`"),
-                ),
-                when(is_value("$$$.os.name", "linux"), one_of(*_SIGNALS)),
-                when(is_value("$$$.os.name", "windows"), one_of("SIGKILL", "SIGTERM")),
+                # `$$$` is the PodSpec: it applies Container, which applies Lifecycle.
+                is_unset("$$$.os.name"),
+                fail("forbidden", "may not be set for containers with empty `spec.os.name`"),
             ),
+            when(is_value("$$$.os.name", "linux"), one_of(*sorted(_SIGNALS))),
+            when(is_value("$$$.os.name", "windows"), one_of("SIGKILL", "SIGTERM")),
         ),
     ),
     uses=(LIFECYCLE_HANDLER,),
 )
-
-__all__ = ["HTTP_GET_ACTION", "LIFECYCLE", "LIFECYCLE_HANDLER", "ONCE_PROBE", "PROBE", "READINESS_PROBE"]

@@ -1,8 +1,9 @@
 """The rules of roles, and the subjects of bindings."""
 
-from knarr.declare import TypeRules, set_to
-from knarr.declare.json import Nodes
+from knarr.api._shared.shorthands import fail_at
+from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.rules import (
+    all_of,
     any_of,
     apply,
     at,
@@ -11,6 +12,9 @@ from knarr.declare.rules import (
     is_set,
     is_unset,
     is_value,
+    meta_create,
+    meta_update,
+    native,
     one_of,
     required,
     text,
@@ -18,6 +22,7 @@ from knarr.declare.rules import (
 )
 
 GROUP = "rbac.authorization.k8s.io"
+ROLE_COLUMNS = (NAME, Column("Created At", AGE.description, path="metadata.creationTimestamp", type="date"))
 
 
 def _policy_rule(name: str, *, namespaced: bool) -> TypeRules:
@@ -70,15 +75,35 @@ SUBJECT = TypeRules(
 )
 
 
-def role_binding_rules(*kinds: str, namespaced: bool) -> Nodes:
-    """The rules for a binding to a role of one of these kinds."""
+def binding_kind(kind: str, role_description: str, *, namespaced: bool) -> Kind:
+    """Declare the kind RoleBinding or ClusterRoleBinding."""
+    role_kinds = ("Role", "ClusterRole") if namespaced else ("ClusterRole",)
     subject = [apply("Subject")]
     if not namespaced:
-        missing = {"all": [is_value("kind", "ServiceAccount"), is_unset("namespace")]}
-        subject.append(when(missing, at("namespace", fail("required"))))
-    return (
+        missing = all_of(is_value("kind", "ServiceAccount"), is_unset("namespace"))
+        subject.append(when(missing, fail_at("namespace", "required")))
+    rules = (
         at("roleRef.apiGroup", one_of(GROUP)),
-        at("roleRef.kind", one_of(*kinds)),
+        at("roleRef.kind", one_of(*role_kinds)),
         at("roleRef.name", first(required(), text("pathSegment"))),
         at("subjects[*]", *subject),
+    )
+    where = f"in the {kind[0].lower()}{kind[1:]}"
+    return Kind(
+        group=GROUP,
+        version="v1",
+        kind=kind,
+        defaults=(set_to("roleRef.apiGroup", GROUP, zero=True),),
+        types=(SUBJECT,),
+        create=(meta_create("pathSegment", namespaced=namespaced), *rules),
+        update=(meta_update(), *rules, at("roleRef", native("roleRef"))),
+        create_on_update=True,
+        columns=(
+            NAME,
+            Column("Role", role_description, cell="role.ref"),
+            AGE,
+            Column("Users", f"Users {where}", cell="rolebinding.users", priority=1),
+            Column("Groups", f"Groups {where}", cell="rolebinding.groups", priority=1),
+            Column("ServiceAccounts", f"ServiceAccounts {where}", cell="rolebinding.serviceAccounts", priority=1),
+        ),
     )

@@ -1,15 +1,13 @@
 """References to objects of any kind."""
 
 from knarr.declare import TypeRules
-from knarr.declare.rules import at, is_set, name, text, when
+from knarr.declare.rules import at, name, text_pointer
 
 OBJECT_REFERENCE = TypeRules(
     "ObjectReference",
     rules=(
-        at("apiGroup", when(is_set(pointer=True), text("dns1123Subdomain", empty=True))),
+        at("apiGroup", text_pointer("dns1123Subdomain")),
         at("kind", name("pathSegment")),
         at("name", name("pathSegment")),
     ),
 )
-
-__all__ = ["OBJECT_REFERENCE"]

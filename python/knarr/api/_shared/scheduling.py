@@ -1,5 +1,6 @@
 """Where a pod may run: node selectors, affinity, spreading, tolerations, taints."""
 
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import TypeRules
 from knarr.declare.rules import (
     all_of,
@@ -8,7 +9,6 @@ from knarr.declare.rules import (
     at,
     between,
     entries,
-    fail,
     is_set,
     is_unset,
     is_value,
@@ -31,15 +31,15 @@ NODE_SELECTOR_TERM = TypeRules(
             "matchExpressions[*]",
             when(
                 all_of(is_value("operator", "In", "NotIn"), is_unset("values")),
-                at("values", fail("required", "must be specified when `operator` is 'In' or 'NotIn'")),
+                fail_at("values", "required", "must be specified when `operator` is 'In' or 'NotIn'"),
             ),
             when(
                 all_of(is_value("operator", "Exists", "DoesNotExist"), is_set("values")),
-                at("values", fail("forbidden", "may not be specified when `operator` is 'Exists' or 'DoesNotExist'")),
+                fail_at("values", "forbidden", "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"),
             ),
             when(
                 all_of(is_value("operator", "Gt", "Lt"), any_of(is_unset("values"), entries("values", 2))),
-                at("values", fail("required", "must be specified single value when `operator` is 'Lt' or 'Gt'")),
+                fail_at("values", "required", "must be specified single value when `operator` is 'Lt' or 'Gt'"),
             ),
             at(
                 "operator",
@@ -51,11 +51,10 @@ NODE_SELECTOR_TERM = TypeRules(
             "matchFields[*]",
             when(
                 all_of(is_value("operator", "In", "NotIn"), any_of(is_unset("values"), entries("values", 2))),
-                at(
+                fail_at(
                     "values",
-                    fail(
-                        "required", "must be only one value when `operator` is 'In' or 'NotIn' for node field selector"
-                    ),
+                    "required",
+                    "must be only one value when `operator` is 'In' or 'NotIn' for node field selector",
                 ),
             ),
             at("operator", one_of("In", "NotIn", invalid="not a valid selector operator")),
@@ -82,10 +81,7 @@ _WEIGHT = at("weight", between(1, 100, zero=True, detail="must be in the range 1
 NODE_AFFINITY = TypeRules(
     "NodeAffinity",
     rules=(
-        at(
-            "requiredDuringSchedulingIgnoredDuringExecution",
-            when(is_set(pointer=True), apply("NodeSelector")),
-        ),
+        if_present("requiredDuringSchedulingIgnoredDuringExecution", apply("NodeSelector")),
         at(
             "preferredDuringSchedulingIgnoredDuringExecution[*]",
             _WEIGHT,
@@ -159,5 +155,3 @@ SPREAD = TypeRules(
         at("labelSelector", label_selector()),
     ),
 )
-
-__all__ = ["NODE_AFFINITY", "NODE_SELECTOR", "NODE_SELECTOR_TERM", "POD_AFFINITY", "SPREAD", "TAINT", "TOLERATION"]

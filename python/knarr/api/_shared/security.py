@@ -1,5 +1,6 @@
 """Security contexts of pods and containers, and the profiles they name."""
 
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import TypeRules
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -31,21 +32,21 @@ MAX_ID = 2**31 - 1
 
 _PADDED = any_of(*(edge(".", space) for edge in (starts, ends) for space in " \t\r\n"))
 
+
+def _profile_type_rule(profile: str) -> Node:
+    missing = when(is_unset(), fail("required", f"type is required when {profile} is set"))
+    return at("type", first(missing, one_of("Localhost", "RuntimeDefault", "Unconfined")))
+
+
 SECCOMP_PROFILE = TypeRules(
     "SeccompProfile",
     rules=(
-        at(
-            "type",
-            first(
-                when(is_unset(), fail("required", "type is required when seccompProfile is set")),
-                one_of("Localhost", "RuntimeDefault", "Unconfined"),
-            ),
-        ),
+        _profile_type_rule("seccompProfile"),
         when(
             is_value("type", "Localhost"),
             when(
                 is_unset("localhostProfile", pointer=True),
-                at("localhostProfile", fail("required", "must be set when seccomp type is Localhost")),
+                fail_at("localhostProfile", "required", "must be set when seccomp type is Localhost"),
                 otherwise=[at("localhostProfile", text("localDescendingPath"))],
             ),
             otherwise=[
@@ -70,16 +71,10 @@ APPARMOR_PROFILE = TypeRules(
                 at_most(4095),
             ),
             otherwise=[
-                at(
-                    "type",
-                    first(
-                        when(is_unset(), fail("required", "type is required when appArmorProfile is set")),
-                        one_of("Localhost", "RuntimeDefault", "Unconfined"),
-                    ),
-                ),
+                _profile_type_rule("appArmorProfile"),
                 when(
                     all_of(is_value("type", "RuntimeDefault", "Unconfined"), is_set("localhostProfile", pointer=True)),
-                    at("localhostProfile", fail("invalid", "can only be set when AppArmor type is Localhost")),
+                    fail_at("localhostProfile", "invalid", "can only be set when AppArmor type is Localhost"),
                 ),
             ],
         ),
@@ -112,9 +107,9 @@ SECURITY_CONTEXT = TypeRules(
                 is_value("procMount", "Unmasked"),
                 any_of(is_unset("$$$.hostUsers", pointer=True), is_value("$$$.hostUsers", True)),
             ),
-            at("procMount", fail("invalid", "`hostUsers` must be false to use `Unmasked`")),
+            fail_at("procMount", "invalid", "`hostUsers` must be false to use `Unmasked`"),
         ),
-        at("seccompProfile", when(is_set(pointer=True), apply("SeccompProfile"))),
+        if_present("seccompProfile", apply("SeccompProfile")),
         when(
             is_value("allowPrivilegeEscalation", False),
             when(
@@ -127,7 +122,7 @@ SECURITY_CONTEXT = TypeRules(
             ),
         ),
         _WINDOWS_OPTIONS,
-        at("appArmorProfile", when(is_set(pointer=True), apply("AppArmorProfile"))),
+        if_present("appArmorProfile", apply("AppArmorProfile")),
     ),
     uses=(SECCOMP_PROFILE, APPARMOR_PROFILE, WINDOWS_OPTIONS),
 )
@@ -145,9 +140,9 @@ POD_SECURITY_CONTEXT = TypeRules(
             unique("name", report="name"),
         ),
         at("fsGroupChangePolicy", one_of_pointer("Always", "OnRootMismatch")),
-        at("seccompProfile", when(is_set(pointer=True), apply("SeccompProfile"))),
+        if_present("seccompProfile", apply("SeccompProfile")),
         _WINDOWS_OPTIONS,
-        at("appArmorProfile", when(is_set(pointer=True), apply("AppArmorProfile"))),
+        if_present("appArmorProfile", apply("AppArmorProfile")),
         at("supplementalGroupsPolicy", one_of_pointer("Merge", "Strict")),
         at("seLinuxChangePolicy", one_of_pointer("Recursive")),
     ),
@@ -193,13 +188,3 @@ OPERATING_SYSTEM = TypeRules(
     ),
     uses=(TypeRules("SecurityContext.windows", rules=_forbid_on_windows(*_COMMON_FIELDS, *_CONTAINER_FIELDS)),),
 )
-
-__all__ = [
-    "APPARMOR_PROFILE",
-    "MAX_ID",
-    "OPERATING_SYSTEM",
-    "POD_SECURITY_CONTEXT",
-    "SECCOMP_PROFILE",
-    "SECURITY_CONTEXT",
-    "in_containers",
-]

@@ -1,5 +1,7 @@
 """Volumes, with exactly one source each. Sources that knarr's nodes cannot mount are validated too."""
 
+from knarr.api._shared.claim import CLAIM_SPEC
+from knarr.api._shared.shorthands import fail_at, field_defaults, if_present
 from knarr.declare import TypeRules, native_default, set_to
 from knarr.declare.json import Node, Nodes
 from knarr.declare.rules import (
@@ -28,23 +30,11 @@ from knarr.declare.rules import (
     when,
 )
 
-from .claim import CLAIM_SPEC
-
 _MODE = "must be a number between 0 and 0777 (octal), both inclusive"
 
 
 def _file_mode_rule(field: str) -> Node:
     return at(field, between(0, 0o777, detail=_MODE))
-
-
-def _default_mode(type_: str) -> TypeRules:
-    return TypeRules(f"{type_}.default", type=f"io.k8s.api.core.v1.{type_}", defaults=(set_to("defaultMode", 0o644),))
-
-
-def field_defaults(type_: str, **values: str | bool) -> TypeRules:
-    """Default values for the fields of a type in core/v1."""
-    defaults = tuple(set_to(field, value) for field, value in values.items())
-    return TypeRules(f"{type_}.default", type=f"io.k8s.api.core.v1.{type_}", defaults=defaults)
 
 
 #: Defaults that pod volumes and PersistentVolumes share.
@@ -102,25 +92,20 @@ _SOURCES = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "cluste
 PROJECTION = TypeRules(
     "VolumeProjection",
     rules=(
-        at("secret", when(is_set(pointer=True), at("name", required()), at("items[*]", apply("KeyToPath")))),
-        at("configMap", when(is_set(pointer=True), at("name", required()), at("items[*]", apply("KeyToPath")))),
+        if_present("secret", at("name", required()), at("items[*]", apply("KeyToPath"))),
+        if_present("configMap", at("name", required()), at("items[*]", apply("KeyToPath"))),
         # Kubernetes' errors name the projection here, not its item.
-        at("downwardAPI", when(is_set(pointer=True), native("downwardFiles"))),
-        at("serviceAccountToken", when(is_set(pointer=True), apply("ServiceAccountTokenProjection"))),
-        at(
+        if_present("downwardAPI", native("downwardFiles")),
+        if_present("serviceAccountToken", apply("ServiceAccountTokenProjection")),
+        if_present(
             "clusterTrustBundle",
+            at("path", required(), text("nonReservedPath")),
+            at("labelSelector", label_selector()),
             when(
-                is_set(pointer=True),
-                at("path", required(), text("nonReservedPath")),
-                at("labelSelector", label_selector()),
-                when(
-                    count_of(("name", "signerName"), 0, 0),
-                    fail("required", "either name or signerName must be specified"),
-                ),
-                when(
-                    count_of(("name", "signerName"), 2), fail("invalid", "only one of name and signerName may be used")
-                ),
+                count_of(("name", "signerName"), 0, 0),
+                fail("required", "either name or signerName must be specified"),
             ),
+            when(count_of(("name", "signerName"), 2), fail("invalid", "only one of name and signerName may be used")),
         ),
         when(count_of(_SOURCES, 2), fail("forbidden", "may not specify more than 1 volume type per source")),
     ),
@@ -130,7 +115,7 @@ PROJECTION = TypeRules(
 
 def secret_ref(*fields: str) -> Node:
     """Require these fields in a volume source's `secretRef`, if it is set."""
-    return at("secretRef", when(is_set(pointer=True), *(at(field, required()) for field in fields)))
+    return if_present("secretRef", *(at(field, required()) for field in fields))
 
 
 def iscsi(*, persistent: bool) -> Nodes:
@@ -221,11 +206,11 @@ SOURCES: dict[str, Nodes] = {
     "fc": (
         when(
             count_of(("targetWWNs", "wwids"), 0, 0),
-            at("targetWWNs", fail("required", "must specify either targetWWNs or wwids, but not both")),
+            fail_at("targetWWNs", "required", "must specify either targetWWNs or wwids, but not both"),
         ),
         when(
             count_of(("targetWWNs", "wwids"), 2),
-            at("targetWWNs", fail("invalid", "targetWWNs and wwids can not be specified simultaneously")),
+            fail_at("targetWWNs", "invalid", "targetWWNs and wwids can not be specified simultaneously"),
         ),
         when(
             is_set("targetWWNs"),
@@ -279,7 +264,7 @@ SOURCES: dict[str, Nodes] = {
 VOLUME = TypeRules(
     "Volume",
     type="io.k8s.api.core.v1.Volume",
-    defaults=(set_to("emptyDir", {}, when={"count": list(SOURCES), "min": 0, "max": 0}),),
+    defaults=(set_to("emptyDir", {}, when=count_of(list(SOURCES), 0, 0)),),
     rules=(
         union(SOURCES, many="may not specify more than 1 volume type", none="must specify a volume type"),
         GCE_DISK,
@@ -291,10 +276,10 @@ VOLUME = TypeRules(
         DOWNWARD_FILE,
         PROJECTION,
         CLAIM_SPEC,
-        _default_mode("SecretVolumeSource"),
-        _default_mode("ConfigMapVolumeSource"),
-        _default_mode("DownwardAPIVolumeSource"),
-        _default_mode("ProjectedVolumeSource"),
+        field_defaults("SecretVolumeSource", defaultMode=0o644),
+        field_defaults("ConfigMapVolumeSource", defaultMode=0o644),
+        field_defaults("DownwardAPIVolumeSource", defaultMode=0o644),
+        field_defaults("ProjectedVolumeSource", defaultMode=0o644),
         HOST_PATH,
         field_defaults("RBDVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
         field_defaults("ISCSIVolumeSource", iscsiInterface="default"),
@@ -307,5 +292,3 @@ VOLUME = TypeRules(
         ),
     ),
 )
-
-__all__ = ["AZURE_DISK", "GCE_DISK", "HOST_PATH", "SOURCES", "VOLUME", "field_defaults", "iscsi", "secret_ref"]

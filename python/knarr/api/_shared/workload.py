@@ -1,12 +1,13 @@
 """The common parts of kinds that run pods from a template: Deployment, ReplicaSet, StatefulSet, DaemonSet ..."""
 
+from functools import partial
+
+from knarr.api._shared.shorthands import fail_at, non_negative, on_create, unless_unchanged
 from knarr.declare import AGE, NAME, Column, Scale, Subresource
 from knarr.declare.json import Node, Nodes
 from knarr.declare.rules import (
-    all_of,
     apply,
     at,
-    between,
     fail,
     forbidden_pointer,
     is_set,
@@ -16,8 +17,6 @@ from knarr.declare.rules import (
     one_of,
     over,
     required,
-    same,
-    updating,
     when,
 )
 
@@ -27,18 +26,12 @@ WORKLOAD_SELECTOR: Nodes = (at("selector", required(pointer=True), native("workl
 
 def template_warnings(changed: str) -> Nodes:
     """Warn about likely mistakes in the pod template, on create or when the field at `changed` is updated."""
-    return (
-        when(
-            all_of(updating(), same(changed, f"old:{changed}")), otherwise=[at("spec.template", native("podWarnings"))]
-        ),
-    )
+    return (unless_unchanged(changed, at("spec.template", native("podWarnings"))),)
 
 
-#: Warns about a workload's template, and about a name that is unsuitable for its pods.
-WORKLOAD_WARNINGS: Nodes = (
-    when(updating(), otherwise=[native("nameWarning", becomes="Pod names and hostnames")]),
-    *template_warnings("spec"),
-)
+#: Warns about a workload's name if it is unsuitable for its pods.
+NAME_WARNING = on_create(native("nameWarning", becomes="Pod names and hostnames"))
+WORKLOAD_WARNINGS: Nodes = (NAME_WARNING, *template_warnings("spec"))
 
 _FEWER = "cannot be decremented"
 #: A status's collisionCount may only grow.
@@ -71,14 +64,14 @@ def status_counts(*fields: str, parts: tuple[str, ...], ready: str = "readyRepli
     availableReplicas does not exceed readyReplicas. `ready` is how the error message names readyReplicas."""
     return at(
         "status",
-        *(at(field, between(0)) for field in fields),
+        *non_negative(*fields),
         *(
-            when(over(field, "replicas"), at(field, fail("invalid", "cannot be greater than status.replicas")))
+            when(over(field, "replicas"), fail_at(field, "invalid", "cannot be greater than status.replicas"))
             for field in parts
         ),
         when(
             over("availableReplicas", "readyReplicas"),
-            at("availableReplicas", fail("invalid", f"cannot be greater than {ready}")),
+            fail_at("availableReplicas", "invalid", f"cannot be greater than {ready}"),
         ),
         COLLISIONS,
     )
@@ -89,11 +82,13 @@ def scale(*, labels: bool = False) -> Subresource:
     return Subresource("scale", scale=Scale(labels=labels))
 
 
-def template_columns(*more: Column) -> tuple[Column, ...]:
-    """Return the `-o wide` columns for the template's containers and images, followed by `more`."""
+def template_columns(*more: Column, containers: str = "", priority: int = 1) -> tuple[Column, ...]:
+    """Return the columns for a template's containers and images, followed by `more`. Give the path of the
+    `containers` if the template is not at `spec.template`."""
+    column = partial(Column, path=containers, priority=priority)
     return (
-        Column("Containers", "Names of each container in the template.", cell="workload.containers", priority=1),
-        Column("Images", "Images referenced by each container in the template.", cell="workload.images", priority=1),
+        column("Containers", "Names of each container in the template.", cell="workload.containers"),
+        column("Images", "Images referenced by each container in the template.", cell="workload.images"),
         *more,
     )
 
@@ -111,16 +106,3 @@ def replica_columns(desired: str, current: str, ready: str, selector: Column) ->
         AGE,
         *template_columns(selector),
     )
-
-
-__all__ = [
-    "COLLISIONS",
-    "WORKLOAD_SELECTOR",
-    "WORKLOAD_WARNINGS",
-    "long_running_template",
-    "replica_columns",
-    "scale",
-    "status_counts",
-    "template_columns",
-    "template_warnings",
-]

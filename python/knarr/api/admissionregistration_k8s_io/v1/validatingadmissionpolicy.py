@@ -2,6 +2,7 @@
 
 from knarr.api._shared.admission import MATCH_RESOURCES
 from knarr.api._shared.conditions import CONDITIONS
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import apply, at, is_set, meta_create, meta_update, native, one_of, required, when
@@ -12,7 +13,7 @@ _SPEC = TypeRules(
     defaults=(set_to("failurePolicy", "Fail"),),
     rules=(
         at("failurePolicy", one_of("Fail", "Ignore")),
-        at("paramKind", when(is_set(pointer=True), native("paramKind"))),
+        if_present("paramKind", native("paramKind")),
         at(
             "matchConstraints",
             when(

@@ -2,14 +2,15 @@
 to a request that it does not allow."""
 
 from knarr.api._shared.admission import MATCH_RESOURCES
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import AGE, NAME, Column, Kind
-from knarr.declare.rules import apply, at, is_set, meta_create, meta_update, name, native, when
+from knarr.declare.rules import apply, at, meta_create, meta_update, name, native
 
 _SPEC = at(
     "spec",
     at("policyName", name()),
-    at("paramRef", when(is_set(pointer=True), native("paramRef"))),
-    at("matchResources", when(is_set(pointer=True), apply("MatchResources"))),
+    if_present("paramRef", native("paramRef")),
+    if_present("matchResources", apply("MatchResources")),
     at("validationActions", native("validationActions")),
 )
 

@@ -1,12 +1,12 @@
 """APIService: says which server serves a group version (apiserver/aggregation)."""
 
+from knarr.api._shared.shorthands import fail_at
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
     all_of,
     at,
     between,
-    fail,
     is_set,
     is_unset,
     is_value,
@@ -26,7 +26,7 @@ _SERVICE = TypeRules("APIServiceReference", type=f"{_TYPES}.ServiceReference", d
 
 _LOCAL = (
     at("caBundle", native("localCaBundle")),
-    when(is_value(_INSECURE, True), at(_INSECURE, fail("invalid", f"local APIServices may not have {_INSECURE}"))),
+    when(is_value(_INSECURE, True), fail_at(_INSECURE, "invalid", f"local APIServices may not have {_INSECURE}")),
 )
 _REMOTE = (
     at("service.namespace", required()),
@@ -36,13 +36,13 @@ _REMOTE = (
     ),
     when(
         all_of(is_value(_INSECURE, True), is_set("caBundle")),
-        at(_INSECURE, fail("invalid", "may not be true if caBundle is present")),
+        fail_at(_INSECURE, "invalid", "may not be true if caBundle is present"),
     ),
     # Never aggregate these groups: the server reads them from its own store, and the change could not be undone.
-    when(is_unset("group"), at("service", fail("forbidden", "the core group cannot be aggregated"))),
+    when(is_unset("group"), fail_at("service", "forbidden", "the core group cannot be aggregated")),
     when(
         is_value("group", "apiregistration.k8s.io"),
-        at("service", fail("forbidden", "apiregistration.k8s.io cannot be aggregated")),
+        fail_at("service", "forbidden", "apiregistration.k8s.io cannot be aggregated"),
     ),
 )
 _SPEC = at(

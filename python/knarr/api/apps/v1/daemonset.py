@@ -1,5 +1,8 @@
 """DaemonSet: runs a pod on every node, or on those that its template selects."""
 
+from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.shorthands import non_negative
+from knarr.api._shared.workload import COLLISIONS, long_running_template, template_columns, template_warnings
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
 from knarr.declare.json import Node
 from knarr.declare.kind import status
@@ -19,9 +22,6 @@ from knarr.declare.rules import (
     native,
     when,
 )
-
-from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
-from ..._shared.workload import COLLISIONS, long_running_template, template_columns, template_warnings
 
 _ROLLING = is_value("updateStrategy.type", "RollingUpdate")
 
@@ -67,19 +67,16 @@ DAEMONSET_SPEC = TypeRules(
 
 _STATUS = at(
     "status",
-    *(
-        at(count, between(0))
-        for count in (
-            "currentNumberScheduled",
-            "numberMisscheduled",
-            "desiredNumberScheduled",
-            "numberReady",
-            "observedGeneration",
-            "updatedNumberScheduled",
-            "numberAvailable",
-            "numberUnavailable",
-            "collisionCount",
-        )
+    *non_negative(
+        "currentNumberScheduled",
+        "numberMisscheduled",
+        "desiredNumberScheduled",
+        "numberReady",
+        "observedGeneration",
+        "updatedNumberScheduled",
+        "numberAvailable",
+        "numberUnavailable",
+        "collisionCount",
     ),
     COLLISIONS,
 )

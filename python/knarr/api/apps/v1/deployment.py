@@ -1,5 +1,14 @@
 """Deployment: runs pods from a template, and replaces them step by step when it changes."""
 
+from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.workload import (
+    WORKLOAD_SELECTOR,
+    WORKLOAD_WARNINGS,
+    long_running_template,
+    scale,
+    status_counts,
+    template_columns,
+)
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -16,16 +25,6 @@ from knarr.declare.rules import (
     not_,
     over,
     when,
-)
-
-from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
-from ..._shared.workload import (
-    WORKLOAD_SELECTOR,
-    WORKLOAD_WARNINGS,
-    long_running_template,
-    scale,
-    status_counts,
-    template_columns,
 )
 
 _STRATEGY = at(

@@ -1,11 +1,7 @@
 """ReplicaSet: runs a number of pods from a template."""
 
-from knarr.declare import Column, Kind, Selectable, TypeRules, set_to
-from knarr.declare.kind import status
-from knarr.declare.rules import apply, at, between, immutable, meta_create, meta_update, native
-
-from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
-from ..._shared.workload import (
+from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.workload import (
     WORKLOAD_SELECTOR,
     WORKLOAD_WARNINGS,
     long_running_template,
@@ -13,6 +9,9 @@ from ..._shared.workload import (
     scale,
     status_counts,
 )
+from knarr.declare import Column, Kind, Selectable, TypeRules, set_to
+from knarr.declare.kind import status
+from knarr.declare.rules import apply, at, between, immutable, meta_create, meta_update, native
 
 REPLICASET_SPEC = TypeRules(
     "ReplicaSetSpec",

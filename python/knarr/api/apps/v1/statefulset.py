@@ -1,5 +1,9 @@
 """StatefulSet: runs pods with stable names and volumes, which are started and replaced one after the other."""
 
+from knarr.api._shared.claim import CLAIM_SPEC
+from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.shorthands import on_create
+from knarr.api._shared.workload import long_running_template, scale, status_counts, template_columns, template_warnings
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, clear, each, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -20,13 +24,8 @@ from knarr.declare.rules import (
     required,
     same,
     text,
-    updating,
     when,
 )
-
-from ..._shared.claim import CLAIM_SPEC
-from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
-from ..._shared.workload import long_running_template, scale, status_counts, template_columns, template_warnings
 
 _RETENTION = "persistentVolumeClaimRetentionPolicy"
 _IMMUTABLE_FIELDS = ("selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy")
@@ -61,11 +60,11 @@ STATEFULSET_SPEC = TypeRules(
             at("updateStrategy.rollingUpdate.partition", between(0)),
         ),
         at(_RETENTION, at("whenDeleted", one_of("Retain", "Delete")), at("whenScaled", one_of("Retain", "Delete"))),
-        when(updating(), otherwise=[at("volumeClaimTemplates[*].spec", apply("PersistentVolumeClaimSpec"))]),
+        on_create(at("volumeClaimTemplates[*].spec", apply("PersistentVolumeClaimSpec"))),
         at("replicas", between(0)),
         at("minReadySeconds", between(0)),
         at("ordinals.start", between(0)),
-        when(updating(), otherwise=[at("serviceName", text("dns1123Label"))]),
+        on_create(at("serviceName", text("dns1123Label"))),
         at("selector", required(pointer=True), native("workloadSelector", of="statefulset", malformed="")),
         native("templateLabels"),
         # Validate the template as the controller uses it: it sets each pod's hostname and adds claim volumes.

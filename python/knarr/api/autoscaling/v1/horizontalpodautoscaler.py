@@ -1,10 +1,9 @@
 """HorizontalPodAutoscaler of autoscaling/v1, which has only a CPU target. The other fields of v2 are annotations."""
 
+from knarr.api._shared.autoscaler import AUTOSCALER_COLUMNS, AUTOSCALER_SPEC, AUTOSCALER_STATUS
 from knarr.declare import Kind, Storage, TypeRules, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import altered, apply, at, meta_create, meta_update
-
-from ..._shared.autoscaler import AUTOSCALER_COLUMNS, AUTOSCALER_SPEC, AUTOSCALER_STATUS
 
 _AS_V2 = TypeRules(
     "HorizontalPodAutoscalerAsV2",

@@ -1,10 +1,9 @@
 """HorizontalPodAutoscaler: scales a workload according to metrics."""
 
+from knarr.api._shared.autoscaler import AUTOSCALER_COLUMNS, AUTOSCALER_SPEC, AUTOSCALER_STATUS
 from knarr.declare import Kind
 from knarr.declare.kind import status
 from knarr.declare.rules import apply, at, meta_create, meta_update
-
-from ..._shared.autoscaler import AUTOSCALER_COLUMNS, AUTOSCALER_SPEC, AUTOSCALER_STATUS
 
 KIND = Kind(
     group="autoscaling",

@@ -1,9 +1,12 @@
 """CronJob: creates Jobs on a schedule."""
 
+from knarr.api._shared.job import JOB_SPEC, job_warnings
+from knarr.api._shared.pod_spec import DROP_GATED
+from knarr.api._shared.shorthands import if_present, unless_unchanged
+from knarr.api._shared.workload import NAME_WARNING, template_columns
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.kind import status
 from knarr.declare.rules import (
-    all_of,
     apply,
     at,
     at_most,
@@ -15,13 +18,8 @@ from knarr.declare.rules import (
     native,
     one_of,
     required,
-    same,
-    updating,
     when,
 )
-
-from ..._shared.job import JOB_SPEC, job_warnings
-from ..._shared.pod_spec import DROP_GATED
 
 _NAME_MAX = 52  # a Job's name may have 63 characters, and the timestamp suffix takes 11
 
@@ -37,15 +35,12 @@ _SPEC = TypeRules(
     rules=(
         at("schedule", required(), when(is_set(), native("cronSchedule"))),
         at("startingDeadlineSeconds", between(0)),
-        when(
-            all_of(updating(), same("timeZone", "old:timeZone")),
-            otherwise=[at("timeZone", when(is_set(pointer=True), native("timeZone")))],
-        ),
+        unless_unchanged("timeZone", if_present("timeZone", native("timeZone"))),
         at("concurrencyPolicy", one_of("Allow", "Forbid", "Replace", required=True)),
         at(
             "jobTemplate.spec",
             apply("JobSpec"),
-            at("selector", when(is_set(pointer=True), fail("invalid", "`selector` will be auto-generated"))),
+            if_present("selector", fail("invalid", "`selector` will be auto-generated")),
             at("manualSelector", native("noManualSelector")),
         ),
         at("successfulJobsHistoryLimit", between(0)),
@@ -54,7 +49,6 @@ _SPEC = TypeRules(
     uses=(JOB_SPEC,),
 )
 
-_TEMPLATE = "spec.jobTemplate.spec.template.spec.containers"
 
 KIND = Kind(
     group="batch",
@@ -67,10 +61,7 @@ KIND = Kind(
         at("metadata.name", at_most(_NAME_MAX, invalid=f"must be no more than {_NAME_MAX} characters")),
     ),
     update=(meta_update(), at("spec", apply("CronJobSpec"))),
-    warnings=(
-        when(updating(), otherwise=[native("nameWarning", becomes="Pod names and hostnames")]),
-        job_warnings("spec.jobTemplate.spec"),
-    ),
+    warnings=(NAME_WARNING, job_warnings("spec.jobTemplate.spec")),
     has_status=True,
     generation=("spec",),
     subresources=(status(),),
@@ -84,20 +75,7 @@ KIND = Kind(
         Column("Active", path="status.active", cell="count", type="integer"),
         Column("Last Schedule", path="status.lastScheduleTime", cell="cronjob.lastSchedule"),
         AGE,
-        Column(
-            "Containers",
-            "Names of each container in the template.",
-            path=_TEMPLATE,
-            cell="workload.containers",
-            priority=1,
-        ),
-        Column(
-            "Images",
-            "Images referenced by each container in the template.",
-            path=_TEMPLATE,
-            cell="workload.images",
-            priority=1,
-        ),
+        *template_columns(containers="spec.jobTemplate.spec.template.spec.containers"),
         Column(
             "Selector",
             of="spec.jobTemplate.spec.selector",

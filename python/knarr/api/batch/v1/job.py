@@ -1,5 +1,9 @@
 """Job: runs pods until enough of them have succeeded."""
 
+from knarr.api._shared.job import JOB_SPEC, job_warnings
+from knarr.api._shared.pod_spec import DROP_GATED
+from knarr.api._shared.shorthands import fail_at
+from knarr.api._shared.workload import NAME_WARNING, template_columns
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, TypeRules, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -7,7 +11,6 @@ from knarr.declare.rules import (
     any_of,
     apply,
     at,
-    fail,
     immutable,
     is_set,
     is_unset,
@@ -18,13 +21,8 @@ from knarr.declare.rules import (
     native,
     required,
     same,
-    updating,
     when,
 )
-
-from ..._shared.job import JOB_SPEC, job_warnings
-from ..._shared.pod_spec import DROP_GATED
-from ..._shared.workload import template_columns
 
 _INT32_MAX = 2**31 - 1
 
@@ -46,7 +44,7 @@ _UPDATE = TypeRules(
             when(
                 any_of(same("completions", "old:completions"), same("completions", "parallelism")),
                 otherwise=[
-                    at("completions", fail("invalid", "can only be modified in tandem with spec.parallelism")),
+                    fail_at("completions", "invalid", "can only be modified in tandem with spec.parallelism"),
                 ],
             ),
             otherwise=[at("completions", immutable())],
@@ -62,7 +60,7 @@ _UPDATE = TypeRules(
         at("backoffLimitPerIndex", immutable()),
         when(
             all_of(is_unset("managedBy", pointer=True), is_set("old:managedBy", pointer=True)),
-            at("managedBy", fail("invalid", "field is immutable")),
+            fail_at("managedBy", "invalid", "field is immutable"),
             otherwise=[at("managedBy", immutable())],
         ),
         at("successPolicy", native("jobPolicyFixed")),
@@ -94,10 +92,7 @@ KIND = Kind(
     types=(_SPEC, _UPDATE),
     create=_RULES,
     update=(*_RULES, meta_update(), at("spec", apply("JobSpec.update"))),
-    warnings=(
-        when(updating(), otherwise=[native("nameWarning", becomes="Pod names and hostnames")]),
-        job_warnings("spec"),
-    ),
+    warnings=(NAME_WARNING, job_warnings("spec")),
     has_status=True,
     generation=("spec",),
     prepare_create=(DROP_GATED, steps.native("jobSelector"), steps.native("jobLabels")),

@@ -156,20 +156,24 @@ def _validate_decision(request: Object, new: Object, old: Object | None) -> list
     def refuse(field: str, why: str) -> None:
         errors.append({"field": f"status.{field}", "reason": "Forbidden", "detail": why})
 
-    def of(of: Object, kind: str) -> list[Object]:
-        return [one for one in of.get("conditions") or () if one["type"] == kind]
+    def of_type(status: Object, kind: str) -> list[Object]:
+        return [one for one in status.get("conditions") or () if one["type"] == kind]
 
     for kind in (*_DECISIONS, "Failed"):
-        if len(of(now, kind)) < len(of(before, kind)):
+        if len(of_type(now, kind)) < len(of_type(before, kind)):
             refuse("conditions", f'updates may not remove a condition of type "{kind}"')
-        elif kind in _DECISIONS and request["subresource"] != "approval" and len(of(now, kind)) > len(of(before, kind)):
+        elif (
+            kind in _DECISIONS
+            and request["subresource"] != "approval"
+            and len(of_type(now, kind)) > len(of_type(before, kind))
+        ):
             refuse("conditions", f'updates may not add a condition of type "{kind}"')
     allowed, seen = Counter(one["type"] for one in before.get("conditions") or ()), Counter[str]()
     for index, one in enumerate(now.get("conditions") or ()):
         seen[one["type"]] += 1
         if seen[one["type"]] > max(1, allowed[one["type"]]):
             errors.append({"field": f"status.conditions[{index}].type", "reason": "Duplicate", "value": one["type"]})
-    if all(of(now, kind) for kind in _DECISIONS):
+    if all(of_type(now, kind) for kind in _DECISIONS):
         why = "Approved and Denied conditions are mutually exclusive"
         errors.append({"field": "status.conditions", "reason": "Invalid", "value": "Denied", "detail": why})
     if before.get("certificate") and now.get("certificate") != before["certificate"]:
@@ -196,7 +200,7 @@ KIND = Kind(
     columns=(
         NAME,
         AGE,
-        Column("SignerName", of="spec.signerName", path="spec.signerName"),
+        Column("SignerName", path="spec.signerName"),
         Column("Requestor", of="spec.request", path="spec.username"),
         Column("RequestedDuration", of="spec.expirationSeconds", cell="certificate.duration"),
         Column("Condition", of="status.conditions", cell="certificate.condition"),

@@ -1,6 +1,7 @@
 """Endpoints: the addresses behind a Service in one object (replaced by EndpointSlice)."""
 
-from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
+from knarr.api._shared.shorthands import fail_at, field_defaults, unless_unchanged
+from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.json import Nodes
 from knarr.declare.rules import (
     all_of,
@@ -13,9 +14,7 @@ from knarr.declare.rules import (
     meta_update,
     native,
     one_of,
-    same,
     text,
-    updating,
     when,
 )
 
@@ -32,7 +31,7 @@ _SUBSETS = at(
     ),
     at("addresses[*]", *_ADDRESS),
     at("notReadyAddresses[*]", *_ADDRESS),
-    when(entries("ports", 2), at("ports[*]", when(is_unset("name"), at("name", fail("required"))))),
+    when(entries("ports", 2), at("ports[*]", when(is_unset("name"), fail_at("name", "required")))),
     at(
         "ports[*]",
         at("name", text("dns1123Label")),
@@ -42,18 +41,14 @@ _SUBSETS = at(
     ),
 )
 # Validate `subsets` only if it changed, so that objects stored before a rule existed can still be updated.
-_UNLESS_UNCHANGED = when(all_of(updating(), same("subsets", "old:subsets")), otherwise=[_SUBSETS])
+_UNLESS_UNCHANGED = unless_unchanged("subsets", _SUBSETS)
 _DEPRECATED = fail("invalid", "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
 
 KIND = Kind(
     group="",
     version="v1",
     kind="Endpoints",
-    types=(
-        TypeRules(
-            "EndpointPort.default", type="io.k8s.api.core.v1.EndpointPort", defaults=(set_to("protocol", "TCP"),)
-        ),
-    ),
+    types=(field_defaults("EndpointPort", protocol="TCP"),),
     create=(meta_create(), _SUBSETS),
     update=(meta_update(), _UNLESS_UNCHANGED),
     warnings=(_DEPRECATED,),

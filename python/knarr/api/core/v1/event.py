@@ -9,14 +9,9 @@ from knarr.declare.rules import native
 # rules to new events.
 RULES = (native("event"),)
 
+_REFERENCE_FIELDS = ("kind", "namespace", "name", "uid", "apiVersion", "resourceVersion", "fieldPath")
 SELECTABLE = (
-    Selectable("involvedObject.kind"),
-    Selectable("involvedObject.namespace"),
-    Selectable("involvedObject.name"),
-    Selectable("involvedObject.uid"),
-    Selectable("involvedObject.apiVersion"),
-    Selectable("involvedObject.resourceVersion"),
-    Selectable("involvedObject.fieldPath"),
+    *(Selectable(f"involvedObject.{field}") for field in _REFERENCE_FIELDS),
     Selectable("reason"),
     Selectable("reportingComponent"),
     Selectable("source", paths=("source.component", "reportingComponent")),

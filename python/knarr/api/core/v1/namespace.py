@@ -1,6 +1,7 @@
 """Namespace: a scope for names. A deleted namespace disappears once it is empty."""
 
-from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, native_default, set_to, steps
+from knarr.api._shared.shorthands import field_defaults
+from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, native_default, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import at, fail, is_set, is_value, meta_create, meta_update, native, not_, when
 
@@ -26,13 +27,7 @@ KIND = Kind(
     version="v1",
     kind="Namespace",
     defaults=(native_default("namespaceLabel"),),
-    types=(
-        TypeRules(
-            "NamespaceStatus.default",
-            type="io.k8s.api.core.v1.NamespaceStatus",
-            defaults=(set_to("phase", "Active"),),
-        ),
-    ),
+    types=(field_defaults("NamespaceStatus", phase="Active"),),
     create=(meta_create("dns1123Label", namespaced=False), at("spec.finalizers", native("finalizers"))),
     update=(meta_update(),),
     has_status=True,

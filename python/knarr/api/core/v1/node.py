@@ -1,5 +1,7 @@
 """Node: a machine that runs pods. Its kubelet writes the status, controllers the taints."""
 
+from knarr.api._shared.scheduling import TAINT
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, copy, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -19,8 +21,6 @@ from knarr.declare.rules import (
     unique,
     when,
 )
-
-from ..._shared.scheduling import TAINT
 
 # For compatibility with Kubernetes, errors in taints are reported at `metadata.taints`.
 _TAINTS = native("nodeTaints")
@@ -71,7 +71,7 @@ KIND = Kind(
     ),
     update=_UPDATE,
     warnings=(
-        at("spec.configSource", when(is_set(pointer=True), fail("invalid", "the feature is removed"))),
+        if_present("spec.configSource", fail("invalid", "the feature is removed")),
         at("spec.externalID", when(is_set(), fail("invalid", "this field is deprecated, and is unused by Kubernetes"))),
         at("spec.podCIDRs[*]", native("cidrWarnings")),
     ),

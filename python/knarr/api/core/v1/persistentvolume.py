@@ -1,7 +1,10 @@
 """PersistentVolume: a piece of storage, which can be bound to one claim."""
 
+from knarr.api._shared.claim import CLASS_ANNOTATION_WARNING
+from knarr.api._shared.persistent_sources import MEMBERS, ONE_SOURCE, SOURCE_DEFAULTS
+from knarr.api._shared.scheduling import NODE_SELECTOR
+from knarr.api._shared.shorthands import fail_at, has_changed, if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
-from knarr.declare.json import Node
 from knarr.declare.kind import status
 from knarr.declare.rules import (
     all_of,
@@ -16,19 +19,13 @@ from knarr.declare.rules import (
     meta_create,
     meta_update,
     native,
-    not_,
     one_of,
     one_of_pointer,
     ratchet,
     required,
-    same,
     text,
     when,
 )
-
-from ..._shared.claim import CLASS_ANNOTATION_WARNING
-from ..._shared.persistent_sources import MEMBERS, ONE_SOURCE, SOURCE_DEFAULTS
-from ..._shared.scheduling import NODE_SELECTOR
 
 PERSISTENT_VOLUME_SPEC = TypeRules(
     "PersistentVolumeSpec",
@@ -38,28 +35,22 @@ PERSISTENT_VOLUME_SPEC = TypeRules(
         at("accessModes", required(), native("accessModes")),
         at("capacity", required(), native("volumeCapacity")),
         at("persistentVolumeReclaimPolicy", one_of("Delete", "Recycle", "Retain", optional=True)),
-        at(
+        if_present(
             "nodeAffinity",
             when(
-                is_set(pointer=True),
-                when(
-                    is_set("required", pointer=True),
-                    at("required", apply("NodeSelector")),
-                    otherwise=[at("required", fail("required", "must specify required node constraints"))],
-                ),
+                is_set("required", pointer=True),
+                at("required", apply("NodeSelector")),
+                otherwise=[fail_at("required", "required", "must specify required node constraints")],
             ),
         ),
         *ONE_SOURCE,
         when(is_value("persistentVolumeReclaimPolicy", "Recycle"), native("recycledRoot")),
         at("storageClassName", text("dns1123Subdomain")),
         at("volumeMode", one_of_pointer("Block", "Filesystem")),
-        at(
-            "volumeAttributesClassName",
-            when(is_set(pointer=True), required("an empty string is disallowed"), text("dns1123Subdomain")),
-        ),
+        if_present("volumeAttributesClassName", required("an empty string is disallowed"), text("dns1123Subdomain")),
         when(
             all_of(is_set("volumeAttributesClassName", pointer=True), is_unset("csi", pointer=True)),
-            at("csi", fail("required", "has to be specified when using volumeAttributesClassName")),
+            fail_at("csi", "required", "has to be specified when using volumeAttributesClassName"),
         ),
     ),
     uses=(NODE_SELECTOR, *SOURCE_DEFAULTS),
@@ -90,16 +81,12 @@ _CSI_FIELDS = (
 )  # fmt: skip
 
 
-def _has_changed(path: str) -> Node:
-    return not_(same(path, f"old:{path}"))
-
-
 # The Secret for expansion may be added later, so that volumes older than that driver feature can still expand.
 _EXPAND_SECRET = "spec.csi.controllerExpandSecretRef"
 _OTHER_SOURCE = any_of(
-    *(_has_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),
-    *(_has_changed(f"spec.csi.{field}") for field in _CSI_FIELDS),
-    all_of(is_set(f"old:{_EXPAND_SECRET}", pointer=True), _has_changed(_EXPAND_SECRET)),
+    *(has_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),
+    *(has_changed(f"spec.csi.{field}") for field in _CSI_FIELDS),
+    all_of(is_set(f"old:{_EXPAND_SECRET}", pointer=True), has_changed(_EXPAND_SECRET)),
 )
 
 _REMOVED = {
@@ -144,7 +131,7 @@ KIND = Kind(
             ),
         ),
         when(
-            not_(same("spec.volumeMode", "old:spec.volumeMode")),
+            has_changed("spec.volumeMode"),
             fail("invalid", "field is immutable", report="volumeMode", value_at="spec.volumeMode"),
         ),
         at("spec.nodeAffinity", native("volumeAffinityUpdate")),

@@ -1,5 +1,7 @@
 """PersistentVolumeClaim: a request for storage, which is bound to one PersistentVolume."""
 
+from knarr.api._shared.claim import CLAIM_SPEC, CLASS_ANNOTATION_WARNING
+from knarr.api._shared.shorthands import has_changed
 from knarr.declare import AGE, NAME, Column, Kind, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -12,20 +14,16 @@ from knarr.declare.rules import (
     meta_create,
     meta_update,
     native,
-    not_,
     ratchet,
-    same,
     when,
 )
-
-from ..._shared.claim import CLAIM_SPEC, CLASS_ANNOTATION_WARNING
 
 _APPLIED = "is forbidden when status.currentVolumeAttributesClassName is not nil"
 # Once a driver has applied a VolumeAttributesClass, the class can be changed but not unset.
 _KEEP_ATTRIBUTES = at(
     "spec.volumeAttributesClassName",
     when(
-        all_of(is_set("old:$.status.currentVolumeAttributesClassName", pointer=True), not_(same(".", "old:."))),
+        all_of(is_set("old:$.status.currentVolumeAttributesClassName", pointer=True), has_changed(".")),
         when(is_value(".", None), fail("forbidden", f"update to nil {_APPLIED}")),
         when(is_value(".", ""), fail("forbidden", f"update to empty string {_APPLIED}")),
     ),

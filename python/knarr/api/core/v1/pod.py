@@ -1,5 +1,9 @@
 """Pod: containers that run together on one node."""
 
+from knarr.api._shared.container import CONTAINER, EPHEMERAL_CONTAINER
+from knarr.api._shared.pod_spec import DROP_GATED, POD_SPEC
+from knarr.api._shared.security import MAX_ID
+from knarr.api._shared.shorthands import fail_at, on_create
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, native_default, set_to, steps
 from knarr.declare.json import Nodes
 from knarr.declare.kind import status
@@ -8,7 +12,6 @@ from knarr.declare.rules import (
     apply,
     at,
     between,
-    fail,
     forbidden,
     forbidden_pointer,
     is_set,
@@ -22,13 +25,8 @@ from knarr.declare.rules import (
     text,
     text_pointer,
     unique,
-    updating,
     when,
 )
-
-from ..._shared.container import CONTAINER, EPHEMERAL_CONTAINER
-from ..._shared.pod_spec import DROP_GATED, POD_SPEC
-from ..._shared.security import MAX_ID
 
 #: The rules for containers added through the `ephemeralcontainers` subresource.
 _EPHEMERAL = TypeRules(
@@ -50,16 +48,13 @@ _SPEC: Nodes = (
         all_of(
             is_set("spec.resourceClaims"), is_set("metadata.annotations[kubernetes.io/config.mirror]", pointer=True)
         ),
-        at("spec.resourceClaims", fail("forbidden", "static pods do not support resource claims")),
+        fail_at("spec.resourceClaims", "forbidden", "static pods do not support resource claims"),
     ),
     when(
         is_unset("spec.serviceAccountName"),
         at(
             "spec.volumes[*].projected.sources[*].serviceAccountToken",
-            when(
-                is_set(pointer=True),
-                fail("forbidden", "must not be specified when serviceAccountName is not set"),
-            ),
+            forbidden_pointer("must not be specified when serviceAccountName is not set"),
         ),
     ),
     at("spec.containers[*].image", native("trimmed")),
@@ -110,13 +105,11 @@ KIND = Kind(
         at("spec.ephemeralContainers", forbidden("cannot be set on create")),
         when(
             all_of(is_set("spec.nodeName"), is_set("spec.schedulingGates")),
-            at("spec.nodeName", fail("forbidden", "cannot be set until all schedulingGates have been cleared")),
+            fail_at("spec.nodeName", "forbidden", "cannot be set until all schedulingGates have been cleared"),
         ),
     ),
     update=(meta_update(), ratchet(*_SPEC), at("spec", native("podUpdate"))),
-    warnings=(
-        when(updating(), otherwise=[native("nameWarning", becomes="the Pod's hostname"), native("podWarnings")]),
-    ),
+    warnings=(on_create(native("nameWarning", becomes="the Pod's hostname"), native("podWarnings")),),
     has_status=True,
     generation=("spec",),
     prepare_create=(
@@ -154,11 +147,7 @@ KIND = Kind(
             update=(meta_update(), ratchet(*_SPEC), native("podResize")),
             prepare=(steps.native("podResize"),),
         ),
-        Subresource("log", cold=True),
-        Subresource("exec", cold=True),
-        Subresource("attach", cold=True),
-        Subresource("portforward", cold=True),
-        Subresource("proxy", cold=True),
+        *(Subresource(name, cold=True) for name in ("log", "exec", "attach", "portforward", "proxy")),
     ),
     selectable=(
         Selectable("spec.nodeName"),

@@ -1,11 +1,10 @@
 """ReplicationController: the predecessor of ReplicaSet. Its selector is a label map."""
 
+from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.workload import WORKLOAD_WARNINGS, long_running_template, replica_columns, scale, status_counts
 from knarr.declare import Column, Kind, Selectable, TypeRules, copy, set_to
 from knarr.declare.kind import status
 from knarr.declare.rules import apply, at, between, is_set, meta_create, meta_update, native, required, when
-
-from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
-from ..._shared.workload import WORKLOAD_WARNINGS, long_running_template, replica_columns, scale, status_counts
 
 SPEC = TypeRules(
     "ReplicationControllerSpec",

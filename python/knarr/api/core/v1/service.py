@@ -1,5 +1,6 @@
 """Service: one name and address for the pods that match a selector."""
 
+from knarr.api._shared.shorthands import fail_at
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, clear, copy, each, set_to, steps
 from knarr.declare.json import Node, Nodes
 from knarr.declare.kind import status
@@ -52,7 +53,7 @@ SERVICE_PORT = TypeRules(
     rules=(
         when(
             all_of(is_unset("name"), entries("$$.ports", 2)),
-            at("name", fail("required")),
+            fail_at("name", "required"),
             otherwise=[at("name", text("dns1123Label"))],
         ),
         at("port", between(1, 65535, zero=True)),
@@ -81,7 +82,7 @@ SERVICE_SPEC = TypeRules(
         set_to("allocateLoadBalancerNodePorts", True, when=is_value("type", "LoadBalancer")),
     ),
     rules=(
-        when(all_of(is_unset("ports"), not_(_HEADLESS), not_(_EXTERNAL_NAME)), at("ports", fail("required"))),
+        when(all_of(is_unset("ports"), not_(_HEADLESS), not_(_EXTERNAL_NAME)), fail_at("ports", "required")),
         _forbid_headless("LoadBalancer"),
         _forbid_headless("NodePort"),
         when(
@@ -133,12 +134,10 @@ SERVICE_SPEC = TypeRules(
         at(
             "externalTrafficPolicy",
             when(
-                {
-                    "any": [
-                        {"all": [is_value("$.type", "NodePort", "LoadBalancer")]},
-                        all_of(is_value("$.type", "ClusterIP"), is_set("$.externalIPs")),
-                    ]
-                },
+                any_of(
+                    all_of(is_value("$.type", "NodePort", "LoadBalancer")),
+                    all_of(is_value("$.type", "ClusterIP"), is_set("$.externalIPs")),
+                ),
                 one_of("Cluster", "Local", required=True),
                 otherwise=[when(is_set(), fail("invalid", "may only be set for externally-accessible services"))],
             ),
@@ -160,10 +159,7 @@ SERVICE_SPEC = TypeRules(
             ],
         ),
         at("internalTrafficPolicy", one_of_pointer("Cluster", "Local")),
-        at(
-            "trafficDistribution",
-            when(is_set(pointer=True), one_of("PreferClose", "PreferSameZone", "PreferSameNode")),
-        ),
+        at("trafficDistribution", one_of_pointer("PreferClose", "PreferSameZone", "PreferSameNode")),
     ),
     uses=(SERVICE_PORT,),
 )
@@ -180,7 +176,7 @@ _HINTS = "metadata.annotations[service.kubernetes.io/topology-aware-hints]"
 _RULES: Nodes = (
     when(
         all_of(is_set(_MODE, pointer=True), is_set(_HINTS, pointer=True), not_(same(_MODE, _HINTS))),
-        at(_MODE, fail("invalid", f"must match {_HINTS.removeprefix('metadata.')} when both are specified")),
+        fail_at(_MODE, "invalid", f"must match {_HINTS.removeprefix('metadata.')} when both are specified"),
     ),
     at("spec", apply("ServiceSpec")),
     when(

@@ -1,22 +1,8 @@
 """EndpointSlice: some of the addresses behind a Service."""
 
+from knarr.api._shared.shorthands import unless_unchanged
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
-from knarr.declare.rules import (
-    all_of,
-    at,
-    at_most,
-    first,
-    immutable,
-    meta_create,
-    meta_update,
-    native,
-    one_of,
-    same,
-    text,
-    unique,
-    updating,
-    when,
-)
+from knarr.declare.rules import at, at_most, first, immutable, meta_create, meta_update, native, one_of, text, unique
 
 _PORTS = at(
     "ports",
@@ -52,7 +38,7 @@ KIND = Kind(
         meta_create(),
         _TYPE,
         _PORTS,
-        when(all_of(updating(), same("endpoints", "old:endpoints")), otherwise=[_ENDPOINTS]),
+        unless_unchanged("endpoints", _ENDPOINTS),
         at("addressType", immutable()),
     ),
     generation=("addressType", "endpoints", "ports"),

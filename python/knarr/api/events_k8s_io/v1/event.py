@@ -5,6 +5,7 @@ from dataclasses import replace
 from knarr.declare import NAME, Column, Kind, Selectable, Storage
 from knarr.declare.rules import native
 
+_REFERENCE_FIELDS = ("kind", "name", "namespace", "uid", "apiVersion", "resourceVersion", "fieldPath")
 _RULES = (native("eventStrict"),)
 
 KIND = Kind(
@@ -16,13 +17,7 @@ KIND = Kind(
     selectable=(
         Selectable("reason"),
         Selectable("type"),
-        Selectable("regarding.kind"),
-        Selectable("regarding.name"),
-        Selectable("regarding.namespace"),
-        Selectable("regarding.uid"),
-        Selectable("regarding.apiVersion"),
-        Selectable("regarding.resourceVersion"),
-        Selectable("regarding.fieldPath"),
+        *(Selectable(f"regarding.{field}") for field in _REFERENCE_FIELDS),
         Selectable("reportingController"),
     ),
     create_on_update=True,

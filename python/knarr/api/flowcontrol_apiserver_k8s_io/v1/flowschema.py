@@ -1,6 +1,7 @@
 """FlowSchema: assigns requests to a PriorityLevelConfiguration. If several match a request, the one with the lowest
 precedence value applies."""
 
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.json import Node
 from knarr.declare.kind import status
@@ -67,7 +68,7 @@ _RULES = (
             fail("invalid", "only the schema named 'exempt' may have matchingPrecedence 1", value=1),
         ),
     ),
-    at("spec.distinguisherMethod", when(is_set(pointer=True), native("distinguisherMethod"))),
+    if_present("spec.distinguisherMethod", native("distinguisherMethod")),
     at("spec.priorityLevelConfiguration.name", required("must reference a priority level"), text("dns1123Subdomain")),
     at(
         "spec.rules[*]",

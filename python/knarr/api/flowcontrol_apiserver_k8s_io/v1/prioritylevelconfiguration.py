@@ -1,6 +1,8 @@
 """PriorityLevelConfiguration: how many requests of a level run at the same time, and whether further ones wait or
 are refused."""
 
+from knarr.api._shared.shorthands import fail_at
+from knarr.api.flowcontrol_apiserver_k8s_io.v1.flowschema import CONDITIONS
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -19,8 +21,6 @@ from knarr.declare.rules import (
     one_of,
     when,
 )
-
-from .flowschema import CONDITIONS
 
 _TYPE = "io.k8s.api.flowcontrol.v1."
 
@@ -72,7 +72,7 @@ _LIMITED = (
                 is_set("queuing", pointer=True),
                 _QUEUING,
                 otherwise=[
-                    at("queuing", fail("required", "must not be empty if limited.limitResponse.type is Limited"))
+                    fail_at("queuing", "required", "must not be empty if limited.limitResponse.type is Limited")
                 ],
             ),
         ),
@@ -103,7 +103,7 @@ _RULES = (
             when(
                 is_set("limited", pointer=True),
                 at("limited", *_LIMITED),
-                otherwise=[at("limited", fail("required", "must not be empty when type is Limited"))],
+                otherwise=[fail_at("limited", "required", "must not be empty when type is Limited")],
             ),
         ),
         at("type", one_of("Exempt", "Limited")),

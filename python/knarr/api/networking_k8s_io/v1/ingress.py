@@ -1,6 +1,8 @@
 """Ingress: routes requests for a host and path to a Service. It needs an ingress controller, which is not part of
 knarr."""
 
+from knarr.api._shared.reference import OBJECT_REFERENCE
+from knarr.api._shared.shorthands import fail_at, if_present, on_create
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -23,11 +25,9 @@ from knarr.declare.rules import (
     required,
     starts,
     text,
-    updating,
+    text_pointer,
     when,
 )
-
-from ..._shared.reference import OBJECT_REFERENCE
 
 _SERVICE = (
     at("service.name", name("dns1035Label")),
@@ -54,7 +54,7 @@ BACKEND = TypeRules(
             all_of(is_set("resource", pointer=True), is_set("service", pointer=True)),
             fail("invalid", "cannot set both resource and service backends", value=""),
             otherwise=[
-                at("resource", when(is_set(pointer=True), apply("ObjectReference"))),
+                if_present("resource", apply("ObjectReference")),
                 when(is_set("service", pointer=True), *_SERVICE),
                 when(
                     all_of(is_unset("resource", pointer=True), is_unset("service", pointer=True)),
@@ -81,7 +81,7 @@ PATH = TypeRules(
     rules=(
         when(
             is_unset("pathType", pointer=True),
-            at("pathType", fail("required", "pathType must be specified")),
+            fail_at("pathType", "required", "pathType must be specified"),
             otherwise=[
                 when(
                     is_value("pathType", "Exact", "Prefix"),
@@ -106,7 +106,7 @@ SPEC = TypeRules(
             all_of(is_unset("rules"), is_unset("defaultBackend", pointer=True)),
             fail("invalid", "either `defaultBackend` or `rules` must be specified", value_at="rules"),
         ),
-        at("defaultBackend", when(is_set(pointer=True), apply("IngressBackend"))),
+        if_present("defaultBackend", apply("IngressBackend")),
         at(
             "rules[*]",
             at(
@@ -114,7 +114,7 @@ SPEC = TypeRules(
                 text("notIp"),
                 when(contains(".", "*"), text("wildcardDns1123Subdomain"), otherwise=[text("dns1123Subdomain")]),
             ),
-            at("http", when(is_set(pointer=True), at("paths", required(), at("[*]", apply("HTTPIngressPath"))))),
+            if_present("http", at("paths", required(), at("[*]", apply("HTTPIngressPath")))),
         ),
         at(
             "tls[*]",
@@ -128,7 +128,7 @@ SPEC = TypeRules(
             ),
             at("secretName", text("dns1123Subdomain")),
         ),
-        at("ingressClassName", when(is_set(pointer=True), text("dns1123Subdomain", empty=True))),
+        at("ingressClassName", text_pointer("dns1123Subdomain")),
     ),
     uses=(PATH,),
 )
@@ -140,7 +140,7 @@ KIND = Kind(
     types=(SPEC,),
     create=(meta_create(), at("spec", apply("IngressSpec")), native("ingressClassAnnotation")),
     update=(meta_update(), at("spec", apply("IngressSpec"))),
-    warnings=(when(updating(), otherwise=[native("ingressClassWarning")]),),
+    warnings=(on_create(native("ingressClassWarning")),),
     has_status=True,
     generation=("spec",),
     subresources=(

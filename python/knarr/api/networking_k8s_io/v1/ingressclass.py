@@ -1,12 +1,13 @@
 """IngressClass: selects the controller for an Ingress. An annotation makes one of them the default."""
 
+from knarr.api._shared.reference import OBJECT_REFERENCE
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.rules import (
     all_of,
     apply,
     at,
     at_most,
-    fail,
     immutable,
     is_set,
     is_unset,
@@ -19,8 +20,6 @@ from knarr.declare.rules import (
     when,
 )
 
-from ..._shared.reference import OBJECT_REFERENCE
-
 PARAMETERS = TypeRules(
     "IngressClassParametersReference",
     type="io.k8s.api.networking.v1.IngressClassParametersReference",
@@ -32,13 +31,13 @@ PARAMETERS = TypeRules(
             is_value("scope", "Namespace"),
             when(
                 is_unset("namespace", pointer=True),
-                at("namespace", fail("required", "`parameters.scope` is set to 'Namespace'")),
+                fail_at("namespace", "required", "`parameters.scope` is set to 'Namespace'"),
                 otherwise=[at("namespace", text("dns1123Label", empty=True))],
             ),
         ),
         when(
             all_of(is_value("scope", "Cluster"), is_set("namespace", pointer=True)),
-            at("namespace", fail("forbidden", "`parameters.scope` is set to 'Cluster'")),
+            fail_at("namespace", "forbidden", "`parameters.scope` is set to 'Cluster'"),
         ),
     ),
     uses=(OBJECT_REFERENCE,),
@@ -46,7 +45,7 @@ PARAMETERS = TypeRules(
 
 _RULES = (
     at("spec.controller", at_most(250), native("domainPrefixedPath")),
-    at("spec.parameters", when(is_set(pointer=True), apply("IngressClassParametersReference"))),
+    if_present("spec.parameters", apply("IngressClassParametersReference")),
 )
 
 KIND = Kind(

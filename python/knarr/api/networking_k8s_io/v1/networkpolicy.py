@@ -1,6 +1,7 @@
 """NetworkPolicy: restricts the ingress and egress traffic of selected pods. Each node enforces it for its own pods
 (knarr.network.policy.enforcer)."""
 
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.rules import (
     all_of,
@@ -25,7 +26,7 @@ PORT = TypeRules(
     rules=(
         at("protocol", one_of("TCP", "UDP", "SCTP")),
         native("endPortNeedsNumber"),
-        at("port", when(is_set(pointer=True), native("portNumberOrName"))),
+        if_present("port", native("portNumberOrName")),
         native("endPort"),
     ),
 )
@@ -33,9 +34,9 @@ PORT = TypeRules(
 PEER = TypeRules(
     "NetworkPolicyPeer",
     rules=(
-        at("podSelector", when(is_set(pointer=True), label_selector())),
-        at("namespaceSelector", when(is_set(pointer=True), label_selector())),
-        at("ipBlock", when(is_set(pointer=True), native("ipBlock"))),
+        if_present("podSelector", label_selector()),
+        if_present("namespaceSelector", label_selector()),
+        if_present("ipBlock", native("ipBlock")),
         when(count_of(("podSelector", "namespaceSelector", "ipBlock"), 0, 0), fail("required", "must specify a peer")),
         when(
             all_of(is_set("ipBlock", pointer=True), count_of(("podSelector", "namespaceSelector"), 1)),
@@ -57,7 +58,7 @@ SPEC = TypeRules(
         at("egress[*]", at("ports[*]", apply("NetworkPolicyPort")), at("to[*]", apply("NetworkPolicyPeer"))),
         when(
             entries("policyTypes", 3),
-            at("policyTypes", fail("invalid", "may not specify more than two policyTypes")),
+            fail_at("policyTypes", "invalid", "may not specify more than two policyTypes"),
             otherwise=[at("policyTypes[*]", one_of("Ingress", "Egress"))],
         ),
     ),

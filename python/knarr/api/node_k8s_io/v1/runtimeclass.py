@@ -1,9 +1,8 @@
 """RuntimeClass: a handler of the nodes' container runtime, its overhead per pod, and the nodes that support it."""
 
+from knarr.api._shared.scheduling import TOLERATION
 from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.rules import apply, at, immutable, labels, meta_create, meta_update, native, text
-
-from ..._shared.scheduling import TOLERATION
 
 _RULES = (
     at("handler", text("dns1123Label", empty=True)),

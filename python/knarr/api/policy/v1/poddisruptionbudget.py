@@ -1,28 +1,17 @@
 """PodDisruptionBudget: limits how many of its pods may be evicted at the same time."""
 
 from knarr.api._shared.conditions import CONDITIONS
+from knarr.api._shared.shorthands import non_negative
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules
 from knarr.declare.kind import status
-from knarr.declare.rules import (
-    apply,
-    at,
-    between,
-    first,
-    is_set,
-    label_selector,
-    meta_create,
-    meta_update,
-    native,
-    one_of,
-    when,
-)
+from knarr.declare.rules import apply, at, first, label_selector, meta_create, meta_update, native, one_of_pointer
 
 BUDGET_SPEC = TypeRules(
     "PodDisruptionBudgetSpec",
     rules=(
         native("disruptionBounds"),
         at("selector", label_selector()),
-        at("unhealthyPodEvictionPolicy", when(is_set(pointer=True), one_of("AlwaysAllow", "IfHealthyBudget"))),
+        at("unhealthyPodEvictionPolicy", one_of_pointer("AlwaysAllow", "IfHealthyBudget")),
     ),
 )
 
@@ -38,7 +27,7 @@ KIND = Kind(
     has_status=True,
     generation=("spec",),
     unconditional_update=False,
-    subresources=(status(meta_update(), at("status", CONDITIONS, *(at(count, between(0)) for count in _COUNTS))),),
+    subresources=(status(meta_update(), at("status", CONDITIONS, *non_negative(*_COUNTS))),),
     columns=(
         NAME,
         Column(

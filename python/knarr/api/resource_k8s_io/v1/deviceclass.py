@@ -1,11 +1,10 @@
 """DeviceClass: a named selection of devices, with their configuration."""
 
+from knarr.api._shared.device import CONFIGURATION, SELECTORS, bounded_list
 from knarr.declare import Kind, steps
 from knarr.declare.rules import at, meta_create, meta_update
 
-from ..._shared.device import CONFIGURATION, SELECTORS, some
-
-_SPEC = at("spec", SELECTORS, some("config", 32, CONFIGURATION))
+_SPEC = at("spec", SELECTORS, bounded_list("config", 32, CONFIGURATION))
 _DROP = steps.native("disabledDeviceFields")
 
 KIND = Kind(

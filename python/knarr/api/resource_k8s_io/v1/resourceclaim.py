@@ -1,6 +1,9 @@
 """ResourceClaim: a request for devices. knarr allocates none, so a pod with a claim stays Pending, unless another
 scheduler binds it."""
 
+from knarr.api._shared.device import CLAIM, CONFIGURATION, REQUESTS, bounded_list
+from knarr.api._shared.scheduling import NODE_SELECTOR_TERM
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import AGE, NAME, Column, Kind, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -8,7 +11,6 @@ from knarr.declare.rules import (
     apply,
     at,
     at_most,
-    fail,
     immutable,
     is_set,
     is_unset,
@@ -22,9 +24,6 @@ from knarr.declare.rules import (
     when,
 )
 
-from ..._shared.device import CLAIM, CONFIGURATION, REQUESTS, some
-from ..._shared.scheduling import NODE_SELECTOR_TERM
-
 _DEVICE = (
     at("driver", native("driverName")),
     at("pool", native("devicePool")),
@@ -34,8 +33,10 @@ _DEVICE = (
 _ALLOCATION = (
     at(
         "devices",
-        some("results", 32, at("request", native("deviceRequestRef")), *_DEVICE),
-        some("config", 64, at("source", one_of("FromClaim", "FromClass", required=True)), REQUESTS, CONFIGURATION),
+        bounded_list("results", 32, at("request", native("deviceRequestRef")), *_DEVICE),
+        bounded_list(
+            "config", 64, at("source", one_of("FromClaim", "FromClass", required=True)), REQUESTS, CONFIGURATION
+        ),
     ),
     at("nodeSelector.nodeSelectorTerms[*]", apply("NodeSelectorTerm")),
 )
@@ -52,18 +53,18 @@ _STATUS = at(
         "devices[*]",
         *_DEVICE,
         at("conditions", at_most(8)),
-        at("data", when(is_set(pointer=True), native("deviceParameters"))),
+        if_present("data", native("deviceParameters")),
         at("networkData", at("interfaceName", at_most(256)), at("hardwareAddress", at_most(128))),
     ),
     native("allocatedDevices"),
     when(
         all_of(is_set("reservedFor"), is_unset("allocation", pointer=True)),
-        at("reservedFor", fail("forbidden", "may not be specified when `allocated` is not set")),
+        fail_at("reservedFor", "forbidden", "may not be specified when `allocated` is not set"),
     ),
     when(
         all_of(is_set("allocation", pointer=True), is_set("old:allocation", pointer=True)),
         at("allocation", immutable()),
-        otherwise=[at("allocation", when(is_set(pointer=True), *_ALLOCATION))],
+        otherwise=[if_present("allocation", *_ALLOCATION)],
     ),
 )
 
@@ -79,13 +80,7 @@ KIND = Kind(
     has_status=True,
     prepare_create=(_DROP,),
     prepare_update=(_DROP,),
-    prepare_status=(
-        *(
-            steps.keep(f"metadata.{field}")
-            for field in ("deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences")
-        ),
-        _DROP,
-    ),
+    prepare_status=(*steps.KEEP_METADATA, _DROP),
     subresources=(status(meta_update(), _STATUS),),
     columns=(
         NAME,

@@ -1,9 +1,8 @@
 """ResourceClaimTemplate: a template for the claims of pods that refer to it."""
 
+from knarr.api._shared.device import CLAIM
 from knarr.declare import Kind, steps
 from knarr.declare.rules import apply, at, immutable, meta_create, meta_template, meta_update
-
-from ..._shared.device import CLAIM
 
 _SPEC = at("spec", at("metadata", meta_template()), at("spec.devices", apply("DeviceClaim")))
 _DROP = steps.native("disabledDeviceFields")

@@ -1,23 +1,10 @@
 """ResourceSlice: devices that a driver has found, on one or several nodes."""
 
+from knarr.api._shared.device import bounded_list
+from knarr.api._shared.scheduling import NODE_SELECTOR_TERM
+from knarr.api._shared.shorthands import fail_at, has_changed
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, steps
-from knarr.declare.rules import (
-    apply,
-    at,
-    between,
-    fail,
-    immutable,
-    meta_create,
-    meta_update,
-    native,
-    not_,
-    same,
-    text,
-    when,
-)
-
-from ..._shared.device import some
-from ..._shared.scheduling import NODE_SELECTOR_TERM
+from knarr.declare.rules import apply, at, between, immutable, meta_create, meta_update, native, text, when
 
 _SPEC = at(
     "spec",
@@ -35,7 +22,7 @@ _SPEC = at(
         at("matchExpressions[*].values[*]", text("labelValue")),
     ),
     native("sliceNodes"),
-    some(
+    bounded_list(
         "devices",
         128,
         at("name", text("dns1123Label", empty=True)),
@@ -57,10 +44,7 @@ KIND = Kind(
         meta_update(),
         _SPEC,
         *(at(f"spec.{field}", immutable()) for field in ("pool.name", "driver")),
-        when(
-            not_(same("spec.nodeName", "old:spec.nodeName")),
-            at("spec.nodeName", fail("invalid", "field is immutable")),
-        ),
+        when(has_changed("spec.nodeName"), fail_at("spec.nodeName", "invalid", "field is immutable")),
     ),
     generation=("spec",),
     prepare_create=(_DROP,),

@@ -1,5 +1,6 @@
 """PriorityClass: a named scheduling priority for pods. One class may be the default."""
 
+from knarr.api._shared.shorthands import fail_at
 from knarr.declare import AGE, NAME, Column, Kind, set_to, steps
 from knarr.declare.json import Node
 from knarr.declare.rules import (
@@ -60,7 +61,7 @@ KIND = Kind(
             otherwise=[
                 when(
                     not_(less("value", _USER_MAX + 1)),
-                    at("value", fail("forbidden", f"maximum allowed value of a user defined priority is {_USER_MAX}")),
+                    fail_at("value", "forbidden", f"maximum allowed value of a user defined priority is {_USER_MAX}"),
                 )
             ],
         ),

@@ -1,21 +1,9 @@
 """StorageClass: which provisioner creates volumes for claims, and how."""
 
+from knarr.api._shared.shorthands import fail_at, has_changed
 from knarr.declare import AGE, Column, Kind, set_to
 from knarr.declare.columns import NAME
-from knarr.declare.rules import (
-    at,
-    fail,
-    immutable,
-    meta_create,
-    meta_update,
-    native,
-    not_,
-    one_of,
-    ratchet,
-    required,
-    same,
-    when,
-)
+from knarr.declare.rules import at, immutable, meta_create, meta_update, native, one_of, ratchet, required, when
 
 _RULES = (
     at("provisioner", required(), native("provisionerName")),
@@ -35,7 +23,7 @@ KIND = Kind(
         meta_update(),
         ratchet(*_RULES),
         *(
-            when(not_(same(field, f"old:{field}")), at(field, fail("forbidden", f"updates to {field} are forbidden.")))
+            when(has_changed(field), fail_at(field, "forbidden", f"updates to {field} are forbidden."))
             for field in ("parameters", "provisioner", "reclaimPolicy")
         ),
         at("volumeBindingMode", immutable()),

@@ -1,6 +1,8 @@
 """VolumeAttachment: requests that a volume is attached to a node. The driver's own controller does this and reports
 the result."""
 
+from knarr.api._shared.persistent_sources import ONE_SOURCE
+from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -20,10 +22,9 @@ from knarr.declare.rules import (
     ratchet,
     required,
     text,
+    text_pointer,
     when,
 )
-
-from ..._shared.persistent_sources import ONE_SOURCE
 
 _INLINE = "may not be specified in the context of inline volumes"
 _EXACTLY_ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
@@ -36,14 +37,13 @@ INLINE_VOLUME = TypeRules(
         at("capacity", forbidden(_INLINE)),
         when(
             is_unset("csi", pointer=True),
-            at("csi", fail("required", "has to be specified in the context of inline volumes")),
+            fail_at("csi", "required", "has to be specified in the context of inline volumes"),
         ),
         at("accessModes", required(), native("accessModes")),
         when(
             all_of(is_set("persistentVolumeReclaimPolicy"), not_(is_value("persistentVolumeReclaimPolicy", "Retain"))),
-            at(
-                "persistentVolumeReclaimPolicy",
-                fail("forbidden", "may only be Retain in the context of inline volumes"),
+            fail_at(
+                "persistentVolumeReclaimPolicy", "forbidden", "may only be Retain in the context of inline volumes"
             ),
         ),
         at("nodeAffinity", forbidden_pointer(_INLINE)),
@@ -51,9 +51,10 @@ INLINE_VOLUME = TypeRules(
         at("storageClassName", forbidden(_INLINE)),
         when(
             not_(is_value("volumeMode", None, "Filesystem")),
-            at(
+            fail_at(
                 "volumeMode",
-                fail("forbidden", "may not specify volumeMode other than Filesystem in the context of inline volumes"),
+                "forbidden",
+                "may not specify volumeMode other than Filesystem in the context of inline volumes",
             ),
         ),
     ),
@@ -69,9 +70,9 @@ _SOURCE = when(
         ),
         when(
             is_value("persistentVolumeName", ""),
-            at("persistentVolumeName", fail("required", "must specify non empty persistentVolumeName")),
+            fail_at("persistentVolumeName", "required", "must specify non empty persistentVolumeName"),
         ),
-        at("inlineVolumeSpec", when(is_set(pointer=True), apply("InlineVolumeSpec"))),
+        if_present("inlineVolumeSpec", apply("InlineVolumeSpec")),
     ],
 )
 
@@ -99,17 +100,11 @@ KIND = Kind(
         meta_create(namespaced=False),
         *_RULES,
         at("spec.attacher", native("driverName")),
-        at("spec.source.persistentVolumeName", when(is_set(pointer=True), text("dns1123Subdomain", empty=True))),
+        at("spec.source.persistentVolumeName", text_pointer("dns1123Subdomain")),
     ),
     update=(meta_update(), ratchet(*_RULES), at("spec", native("sameAttachment"))),
     has_status=True,
-    prepare_status=(
-        *_DROP_ERROR_CODES,
-        *(
-            steps.keep(f"metadata.{field}")
-            for field in ("deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences")
-        ),
-    ),
+    prepare_status=(*_DROP_ERROR_CODES, *steps.KEEP_METADATA),
     subresources=(status(meta_update(), ratchet(*_RULES)),),
     unconditional_update=False,
     columns=(
