@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -67,16 +68,11 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
     return function
 
 
-def etcd_settings(function: Function) -> Function:
-    return with_options(function, declarations.STORE_ACCESS)
-
-
-def join_settings(function: Function) -> Function:
-    return with_options(function, declarations.JOIN)
-
-
-def host_settings(function: Function) -> Function:
-    return with_options(function, declarations.HOST)
+etcd_settings = partial(with_options, declared=declarations.STORE_ACCESS)
+join_settings = partial(with_options, declared=declarations.JOIN)
+host_settings = partial(with_options, declared=declarations.HOST)
+s3_settings = partial(with_options, declared=declarations.S3)
+json_output = click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 
 
 def warn(text: str) -> None:

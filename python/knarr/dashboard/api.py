@@ -90,9 +90,8 @@ class Api:
             report = (await diagnose_all(self._http, namespace)).to_dict()
             return report | {"findings": report["findings"][:_FINDINGS_MAX]}
 
-        return (
-            await self._sources.get(("problems", namespace), lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS))
-        ).to_json()
+        source = await self._sources.get(("problems", namespace), lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS))
+        return source.to_json()
 
     async def _diagnose_object(self, query: Query) -> Object:
         kind, namespace, name = await self._requested_object(query)
@@ -101,9 +100,8 @@ class Api:
             return (await diagnose(self._http, kind.resource, name, namespace)).to_dict()
 
         key = "why", kind.resource, namespace, name
-        return (
-            await self._sources.get(key, lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)
-        ).to_json()
+        source = await self._sources.get(key, lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)
+        return source.to_json()
 
     async def _table(self, query: Query) -> Object:
         offset, count = _int_param(query, "offset", 0), min(_int_param(query, "count", ROWS_MAX), ROWS_MAX)
@@ -111,11 +109,8 @@ class Api:
             tuple(query.get("filter", "").split()), query.get("sort", ""), _bool_param(query, "descending")
         )
         kind = await self._kinds.find(query.get("resource", ""))
-        selection = (
-            _namespace_param(query) if kind.resource.namespaced else "",
-            query.get("labels", ""),
-            query.get("fields", ""),
-        )
+        namespace = _namespace_param(query) if kind.resource.namespaced else ""
+        selection = namespace, query.get("labels", ""), query.get("fields", "")
         table = await self._sources.get((kind.resource, *selection), lambda: Table(self._http, kind, *selection))
         return table.window(ordering, offset, count)
 

@@ -111,6 +111,10 @@ def _resource_amount(resources: Object | None, name: str) -> float:
     return float(quantity((resources or {}).get(name, 0)))
 
 
+def _cores_and_bytes(resources: Object | None) -> tuple[float, float]:
+    return _resource_amount(resources, "cpu"), _resource_amount(resources, "memory")
+
+
 def _percent(used: float | None, available: float) -> int | None:
     return None if used is None or available <= 0 else round(100 * used / available)
 
@@ -137,13 +141,7 @@ class Overview:
 
     async def _read_usage(self) -> Usage:
         items = (await self._http.list(NODE_METRICS))["items"]
-        usage = {
-            each["metadata"]["name"]: (
-                _resource_amount(each["usage"], "cpu"),
-                _resource_amount(each["usage"], "memory"),
-            )
-            for each in items
-        }
+        usage = {each["metadata"]["name"]: _cores_and_bytes(each["usage"]) for each in items}
         if usage:
             cores, memory = map(sum, zip(*usage.values(), strict=True))
             self._samples.append((round(time.time()), cores, memory))
@@ -168,7 +166,7 @@ class Overview:
         cores = memory = 0.0
         rows = sorted(self._nodes.rows(), key=lambda row: (len(row[1]), row[1]))  # node-2 before node-10
         for _, name, _, _, allocatable, unschedulable, ready, *warnings in rows:
-            node_cores, node_memory = _resource_amount(allocatable, "cpu"), _resource_amount(allocatable, "memory")
+            node_cores, node_memory = _cores_and_bytes(allocatable)
             cores, memory = cores + node_cores, memory + node_memory
             used_cores, used_memory = usage.get(name, (None, None))
             used_slots = active[name] if self._pod_mirror.complete else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal
 
@@ -309,14 +309,7 @@ class Kind:
         if self.creates:
             out["creates"] = dict(zip(("group", "plural", "subresource"), self.creates, strict=True))
         if self.storage:
-            out["storage"] = {
-                "group": self.storage.group,
-                "version": self.storage.version,
-                "plural": self.storage.plural,
-                "kind": self.storage.kind,
-                "fields": [list(pair) for pair in self.storage.fields],
-                "conversion": self.storage.conversion,
-            }
+            out["storage"] = asdict(self.storage) | {"fields": [list(pair) for pair in self.storage.fields]}
         if self.list_kind:
             out["listKind"] = self.list_kind
         if self.deprecation:

@@ -6,17 +6,8 @@ from functools import cache
 from typing import Final
 
 from knarr.api._names import built_in_groups
+from knarr.client import resources
 from knarr.client.protocol import Object
-from knarr.client.resources import (
-    CRON_JOBS,
-    DAEMON_SETS,
-    DEPLOYMENTS,
-    JOBS,
-    PERSISTENT_VOLUME_CLAIMS,
-    REPLICA_SETS,
-    SERVICES,
-    STATEFUL_SETS,
-)
 from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import conditions_of, is_outdated, namespace_of, reason_and_message, ref_of, title, uid_of
 from knarr.diagnosis.wording import format_names
@@ -27,14 +18,14 @@ _SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established"
 _HEALTHY_CONDITIONS: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 _UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
 _OWNED_RESOURCES: Final = (
-    DEPLOYMENTS,
-    STATEFUL_SETS,
-    DAEMON_SETS,
-    REPLICA_SETS,
-    CRON_JOBS,
-    JOBS,
-    SERVICES,
-    PERSISTENT_VOLUME_CLAIMS,
+    resources.DEPLOYMENTS,
+    resources.STATEFUL_SETS,
+    resources.DAEMON_SETS,
+    resources.REPLICA_SETS,
+    resources.CRON_JOBS,
+    resources.JOBS,
+    resources.SERVICES,
+    resources.PERSISTENT_VOLUME_CLAIMS,
 )
 
 

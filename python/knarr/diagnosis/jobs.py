@@ -42,9 +42,8 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
         causes.append(inquiry.cause("warning", "FailedPods", text, where, hint=hint))
     if pods is not None and not active and only_warnings(causes):
         severity = inquiry.waiting(status.get("startTime") or job["metadata"]["creationTimestamp"], START_SECONDS)
-        causes.append(
-            inquiry.cause(severity, "Incomplete", f"{title(job)} has not finished, and has no active pod", where)
-        )
+        text = f"{title(job)} has not finished, and has no active pod"
+        causes.append(inquiry.cause(severity, "Incomplete", text, where))
     counts = (f"{status.get(field, 0)} {field}" for field in ("active", "succeeded", "failed"))
     return Verdict(f"it has not finished (pods: {', '.join(counts)})", causes)
 
@@ -89,9 +88,8 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
         if event.reason in _SCHEDULE_WARNINGS or (event.reason == "JobAlreadyActive" and active):
             hint = "let its active Job finish" if active else "check its schedule and startingDeadlineSeconds"
             evidence = f"{inquiry.ago(event.time)}: {event.message}"
-            causes.append(
-                inquiry.cause("warning", "RunSkipped", f"{title(item)} skipped a run", where, evidence, hint=hint)
-            )
+            text = f"{title(item)} skipped a run"
+            causes.append(inquiry.cause("warning", "RunSkipped", text, where, evidence, hint=hint))
             break
     if latest and _failure_condition(latest[0]):
         return Verdict("its last finished run failed", causes)

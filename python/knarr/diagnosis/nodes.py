@@ -98,10 +98,8 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
     status, where = budget.get("status") or {}, ref_of(budget)
     allowed = condition(budget, "DisruptionAllowed")
     if allowed.get("reason") == "SyncFailed":
-        text, hint = (
-            f"{title(budget)} cannot be computed, so it allows no eviction",
-            "correct what its controller reports",
-        )
+        text = f"{title(budget)} cannot be computed, so it allows no eviction"
+        hint = "correct what its controller reports"
         return Verdict(
             "it is broken",
             [inquiry.cause("error", "BudgetBroken", text, where, reason_and_message(allowed), hint=hint)],

@@ -194,5 +194,4 @@ async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     delete = command("knarr delete pod {} -n {} --force", name, namespace_of(pod))
     hint = f"see that node's log; if you are sure that it has stopped: {delete}"
     text = f"node {pod['spec'].get('nodeName')} has not confirmed that the pod has stopped"
-    cause = inquiry.cause("error", "StuckTerminating", text, where, overdue, next(failures, ""), hint=hint)
-    return [cause]
+    return [inquiry.cause("error", "StuckTerminating", text, where, overdue, next(failures, ""), hint=hint)]

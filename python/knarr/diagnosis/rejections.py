@@ -59,10 +59,8 @@ async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list
     else:
         hint = "change the template so that it is accepted, or the rule that rejects it"
         return [inquiry.cause("error", "Rejected", lacks, where, f"the API server last responded: {error}", hint=hint)]
-    text, hint = (
-        f"{where.kind} {where.name} waits to create {what} again",
-        "its controller retries, with growing delays",
-    )
+    text = f"{where.kind} {where.name} waits to create {what} again"
+    hint = "its controller retries, with growing delays"
     return [inquiry.cause("progressing", "Retrying", text, where, f"this is no longer so: {error}", hint=hint)]
 
 

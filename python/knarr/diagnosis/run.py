@@ -7,29 +7,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from knarr.client import resources
 from knarr.client.errors import InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.client.resources import (
-    API_SERVICES,
-    CRON_JOBS,
-    DAEMON_SETS,
-    DEPLOYMENTS,
-    HORIZONTAL_POD_AUTOSCALERS,
-    INGRESSES,
-    JOBS,
-    NAMESPACES,
-    NODES,
-    PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES,
-    POD_DISRUPTION_BUDGETS,
-    PODS,
-    REPLICA_SETS,
-    REPLICATION_CONTROLLERS,
-    RESOURCE_QUOTAS,
-    SERVICES,
-    STATEFUL_SETS,
-)
 from knarr.diagnosis import objects
 from knarr.diagnosis.autoscalers import check_autoscaler
 from knarr.diagnosis.custom import check_by_conditions, is_custom
@@ -57,25 +38,25 @@ from knarr.kits import clock
 
 #: In the order in which everything is examined: owners before what they own, and kinds before those that refer to them.
 _CHECKS: Final[dict[Resource, Check]] = {
-    NODES: check_node,
-    DEPLOYMENTS: check_deployment,
-    STATEFUL_SETS: check_stateful_set,
-    DAEMON_SETS: check_daemon_set,
-    REPLICA_SETS: check_replica_set,
-    REPLICATION_CONTROLLERS: check_replica_set,
-    CRON_JOBS: check_cron_job,
-    JOBS: check_job,
-    PODS: check_pod,
-    PERSISTENT_VOLUME_CLAIMS: check_claim,
-    PERSISTENT_VOLUMES: check_volume,
-    SERVICES: check_service,
-    INGRESSES: check_ingress,
-    HORIZONTAL_POD_AUTOSCALERS: check_autoscaler,
-    POD_DISRUPTION_BUDGETS: check_budget,
-    RESOURCE_QUOTAS: check_quota,
-    API_SERVICES: check_api_service,
+    resources.NODES: check_node,
+    resources.DEPLOYMENTS: check_deployment,
+    resources.STATEFUL_SETS: check_stateful_set,
+    resources.DAEMON_SETS: check_daemon_set,
+    resources.REPLICA_SETS: check_replica_set,
+    resources.REPLICATION_CONTROLLERS: check_replica_set,
+    resources.CRON_JOBS: check_cron_job,
+    resources.JOBS: check_job,
+    resources.PODS: check_pod,
+    resources.PERSISTENT_VOLUME_CLAIMS: check_claim,
+    resources.PERSISTENT_VOLUMES: check_volume,
+    resources.SERVICES: check_service,
+    resources.INGRESSES: check_ingress,
+    resources.HORIZONTAL_POD_AUTOSCALERS: check_autoscaler,
+    resources.POD_DISRUPTION_BUDGETS: check_budget,
+    resources.RESOURCE_QUOTAS: check_quota,
+    resources.API_SERVICES: check_api_service,
     **dict.fromkeys(objects.WEBHOOK_CONFIGURATIONS, check_webhooks),
-    NAMESPACES: check_namespace,
+    resources.NAMESPACES: check_namespace,
 }
 _BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, check in _CHECKS.items()}
 
@@ -88,14 +69,14 @@ async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: s
     _check_names(name, *([namespace] if resource.namespaced else []))
     resource = next((each for each in _CHECKS if each.group_resource == resource.group_resource), resource)
     subject = ref_to(resource, name, namespace)
-    inquiry = _new_inquiry(http, name if resource == NAMESPACES else None)
+    inquiry = _new_inquiry(http, name if resource == resources.NAMESPACES else None)
     try:
         item = await inquiry.reader.fetch(resource, name, subject.namespace)
     except NotFound:
-        if resource == PODS and (cause := await _deleted_pod_cause(inquiry, subject)):
+        if resource == resources.PODS and (cause := await _deleted_pod_cause(inquiry, subject)):
             return _build_diagnosis(inquiry, subject, Verdict("it no longer exists", [cause]))
         raise
-    if resource == NAMESPACES and "deletionTimestamp" not in item["metadata"]:
+    if resource == resources.NAMESPACES and "deletionTimestamp" not in item["metadata"]:
         return replace(await diagnose_all(http, name), subject=printable_ref(subject))
     return _build_diagnosis(inquiry, subject, await inquiry.check(item))
 
@@ -110,7 +91,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
     reader, causes = inquiry.reader, []
     if namespace:
         _check_names(namespace)
-        found = await reader.get(NAMESPACES, namespace)
+        found = await reader.get(resources.NAMESPACES, namespace)
         if found is MISSING:
             raise NotFound(404, "NotFound", f'namespaces "{namespace}" not found', {"kind": "namespaces"})
         causes += await inquiry.causes_of([found] if found and "deletionTimestamp" in found["metadata"] else [])
@@ -142,13 +123,13 @@ async def _examine(inquiry: Inquiry, item: Object) -> Verdict:
 
 async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) -> list[Cause]:
     """Check all objects of a kind, except those covered by an owner, such as the failed pods of a completed Job."""
-    if resource == PODS:
+    if resource == resources.PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = index.pods if index else ()
         return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.judged or pod.deleted)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
-        is_judged = resource in (REPLICA_SETS, JOBS) and controller_uid(item) in inquiry.judged
+        is_judged = resource in (resources.REPLICA_SETS, resources.JOBS) and controller_uid(item) in inquiry.judged
         if is_judged and "deletionTimestamp" not in item["metadata"]:
             inquiry.judged.add(uid_of(item))
         else:

@@ -62,10 +62,8 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     if not verdict:
         created, scheduler = pod["metadata"]["creationTimestamp"], spec.get("schedulerName")
         severity = inquiry.waiting(created, REACTION_SECONDS, "error")
-        text, evidence = (
-            f"the scheduler {scheduler} has not placed the pod",
-            f"pod {name} is {inquiry.age(created)} old",
-        )
+        text = f"the scheduler {scheduler} has not placed the pod"
+        evidence = f"pod {name} is {inquiry.age(created)} old"
         hint = "check that a scheduler of this name runs" * (severity == "error")
         return [inquiry.cause(severity, "NotScheduled", text, where, evidence, hint=hint, identity=scheduler)]
     verdict = re.split(r"(?<=\.),? (?:preemption: |no new claims to deallocate)", verdict)[0]
@@ -148,11 +146,9 @@ def _taint_evidence(placement: Placement, nodes: _CandidateNodes) -> list[str]:
 
 
 def _format_node_names(nodes: list[str]) -> str:
-    return (
-        f"node {nodes[0]}"
-        if len(nodes) == 1
-        else f"{format_count(len(nodes), 'node')} ({format_names(nodes, _NAMED_NODES_MAX)})"
-    )
+    if len(nodes) == 1:
+        return f"node {nodes[0]}"
+    return f"{format_count(len(nodes), 'node')} ({format_names(nodes, _NAMED_NODES_MAX)})"
 
 
 def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:

@@ -68,9 +68,8 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     if ready == 0 and only_warnings(causes):
         severity: Severity = "error" if found is None else "progressing"
         hint = "" if found is None else "its pods are ready; if this lasts, check that the controllers run"
-        causes.append(
-            inquiry.cause(severity, "NoEndpoints", f"{title(service)} has no ready endpoint", where, hint=hint)
-        )
+        text = f"{title(service)} has no ready endpoint"
+        causes.append(inquiry.cause(severity, "NoEndpoints", text, where, hint=hint))
     if pods:
         summary = format_fraction(sum(pod.ready for pod in pods), len(pods), "selected pod", "ready")
     return Verdict(summary if causes else f"{summary} (no connection was tried)", causes)

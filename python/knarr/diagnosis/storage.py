@@ -38,11 +38,9 @@ async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
 async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     """Explain why a claim is unbound. Returns None if its class makes it wait for a pod."""
     spec, where, reader = claim["spec"], ref_of(claim), inquiry.reader
-    class_name, volume, created = (
-        spec.get("storageClassName"),
-        spec.get("volumeName"),
-        claim["metadata"]["creationTimestamp"],
-    )
+    class_name = spec.get("storageClassName")
+    volume = spec.get("volumeName")
+    created = claim["metadata"]["creationTimestamp"]
     if volume and await reader.get(PERSISTENT_VOLUMES, volume) is MISSING:
         return inquiry.missing(
             PERSISTENT_VOLUMES, volume, "", f"{title(claim)} names it", hint="create it, or correct volumeName"
@@ -67,10 +65,8 @@ async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     provisioner = at(storage_class, "provisioner")
     if provisioner and provisioner != _NO_PROVISIONER:
         waits = f"it is {inquiry.age(created)} old, and waits for a volume from the provisioner {provisioner}"
-        severity, hint = (
-            inquiry.waiting(created, START_SECONDS, "error"),
-            "check that this provisioner runs, and its log",
-        )
+        severity = inquiry.waiting(created, START_SECONDS, "error")
+        hint = "check that this provisioner runs, and its log"
         return inquiry.cause(severity, "ClaimUnbound", text, where, waits, hint=hint)
     if volume or (class_name and storage_class is None):
         return inquiry.cause(inquiry.waiting(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)

@@ -74,9 +74,8 @@ async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
     if condition(item, "ReplicaFailure", "True"):
         causes += await creation_causes(inquiry, item)
     desired, available = item["spec"]["replicas"], at(item, "status", "availableReplicas") or 0
-    return _workload_verdict(
-        inquiry, item, _format_replicas(available, desired, "available"), causes, available >= desired
-    )
+    summary = _format_replicas(available, desired, "available")
+    return _workload_verdict(inquiry, item, summary, causes, available >= desired)
 
 
 async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
@@ -98,9 +97,8 @@ async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
             hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
             causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), evidence, hint=hint))
     is_updated = not is_rolling or status.get("updatedReplicas", 0) >= desired - partition
-    return _workload_verdict(
-        inquiry, item, _format_replicas(ready, desired, "ready"), causes, ready >= desired and is_updated
-    )
+    summary = _format_replicas(ready, desired, "ready")
+    return _workload_verdict(inquiry, item, summary, causes, ready >= desired and is_updated)
 
 
 async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
@@ -116,13 +114,8 @@ async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
         )
     is_rolling = at(item, "spec", "updateStrategy", "type") == "RollingUpdate"
     is_updated = not is_rolling or status.get("updatedNumberScheduled", 0) >= desired
-    return _workload_verdict(
-        inquiry,
-        item,
-        format_fraction(available, desired, "pod", "available"),
-        causes,
-        available >= desired and is_updated,
-    )
+    summary = format_fraction(available, desired, "pod", "available")
+    return _workload_verdict(inquiry, item, summary, causes, available >= desired and is_updated)
 
 
 def _format_replicas(count: int, desired: int, state: str) -> str:
@@ -149,16 +142,14 @@ def _workload_verdict(inquiry: Inquiry, item: Object, summary: str, causes: list
     if not at(item, "status", "observedGeneration"):
         severity = inquiry.waiting(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
         hint = "check that the controllers run" * (severity != "progressing")
-        causes.append(
-            inquiry.cause(severity, "NotObserved", f"no controller has processed {title(item)}", where, hint=hint)
-        )
+        text = f"no controller has processed {title(item)}"
+        causes.append(inquiry.cause(severity, "NotObserved", text, where, hint=hint))
     elif is_outdated(item):
         text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check the controllers"
         causes.append(inquiry.cause("progressing", "NotObserved", text, where, hint=hint))
     elif not is_done and inquiry.reader.unchecked:
-        causes.append(
-            inquiry.cause("unknown", "Incomplete", f"{title(item)} is not in its desired state", where, summary)
-        )
+        text = f"{title(item)} is not in its desired state"
+        causes.append(inquiry.cause("unknown", "Incomplete", text, where, summary))
     elif not is_done:
         wait = at(item, "spec", "minReadySeconds")
         evidence = f"a pod counts as available when it has been ready for {wait}s" if wait else "no pod shows a fault"

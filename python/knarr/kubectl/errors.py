@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed, Invalid, Unauthorized
@@ -22,8 +23,6 @@ _NO_STATUS: Final = {
 
 class CommandError(Exception):
     """The command cannot do what it was asked to. The message is printed behind `error: `."""
-
-    exit_code = 1
 
 
 class UsageError(CommandError):
@@ -48,6 +47,20 @@ class AggregateError(Exception):
     def __init__(self, errors: Sequence[Exception]) -> None:
         super().__init__(errors)
         self.errors = errors
+
+
+@contextmanager
+def collect_errors(errors: list[Exception]) -> Iterator[None]:
+    """Append the error of one object to `errors`, so that the command continues with the next object."""
+    try:
+        yield
+    except (ApiError, CommandError) as error:
+        errors.append(error)
+
+
+def join_messages(messages: Sequence[str]) -> str:
+    """Format messages like Kubernetes' aggregate errors: `a`, or `[a, b]`."""
+    return messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
 
 
 def raise_all(errors: Sequence[Exception]) -> None:

@@ -87,7 +87,7 @@ def main(
         sys.stdout.flush()
         said = format_for_user(error)
         print(said, end="" if said.endswith("\n") else "\n", file=sys.stderr)
-        return error.exit_code if isinstance(error, CommandError) else 1
+        return 1
 
 
 def _run(arguments: list[str], program: str, fallback: Fallback) -> None:

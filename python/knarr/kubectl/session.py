@@ -223,19 +223,12 @@ class Session:
         """Send a request, and read the JSON that comes back. body: a value, or bytes. Raises ApiError."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         params = {key: value for key, value in (params or {}).items() if value}
-        return json.loads(
-            self.finish(
-                self.http.request(
-                    method,
-                    path,
-                    params=params,
-                    body=data,
-                    content_type=content_type,
-                    accept=accept,
-                    timeout_seconds=self._timeout or None,
-                )
-            )
+        http = self.http
+        timeout = self._timeout or None
+        request = http.request(
+            method, path, params=params, body=data, content_type=content_type, accept=accept, timeout_seconds=timeout
         )
+        return json.loads(self.finish(request))
 
     @property
     def _timeout(self) -> float:

@@ -24,7 +24,7 @@ svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; fon
 
 
 def render_page(result: Result) -> str:
-    calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(_call_row, result["calls"])]
+    calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(report.call_cells, result["calls"])]
     steps = [
         (str(number), step["step"], str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
         for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
@@ -44,7 +44,10 @@ def render_page(result: Result) -> str:
             *_usage_plots([result]),
         ]
     if result["served"]:
-        parts += ["<h2>By the server's own metrics</h2>", _render_table([calls[0], *map(_call_row, result["served"])])]
+        parts += [
+            "<h2>By the server's own metrics</h2>",
+            _render_table([calls[0], *map(report.call_cells, result["served"])]),
+        ]
     return _document(f"knarr load {result['scenario']}", parts)
 
 
@@ -53,11 +56,9 @@ def comparison_page(one: Result, other: Result) -> str:
         _render_verdict(one, "A: "),
         _render_verdict(other, "B: "),
         *map(_render_table, report.comparison(one, other)),
+        _render_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
+        *_usage_plots([one, other]),
     ]
-    parts.append(
-        _render_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True)
-    )
-    parts += _usage_plots([one, other])
     return _document("knarr load compare", parts)
 
 
@@ -74,12 +75,6 @@ def _render_verdict(result: Result, side: str = "") -> str:
         f"<strong>{side}{escape(verdict[0].upper() + verdict[1:])}</strong>"
         f"{''.join(f'<p>{escape(line)}</p>' for line in lines)}</div>"
     )
-
-
-def _call_row(row: dict[str, Any]) -> tuple[str, ...]:
-    times = map(report.format_latency, (row["p50_ms"], row["p99_ms"]))
-    counts = str(row["count"]), str(row.get("failed", ""))
-    return report.call_name(row), *counts, *times, report.format_limit(row["limit_ms"]), report.format_slo_status(row)
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:

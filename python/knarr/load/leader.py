@@ -13,6 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.load.processes import KNOWN_ROLES, RoleProcess, address_of, find_control_plane, listener_pid, role_of
 
 LEADER: Final = "leader"
+_LOCAL_HINT: Final = "run this on the servers' machine, as their user"
 _MEMBERS: Final = "/knarr/v1/members"
 
 
@@ -46,16 +47,12 @@ async def find(client: HttpClient, word: str) -> RoleProcess:
         role = role_of(pid) if pid else ""
         if pid is None or role not in KNOWN_ROLES:
             what = f"process {pid} is not a cluster's server" if pid else "it is not on this machine"
-            raise Refusal(f"the leader cannot be killed: {what}", "run this on the servers' machine, as their user")
+            raise Refusal(f"the leader cannot be killed: {what}", _LOCAL_HINT)
         return RoleProcess(role, pid)
     found = await asyncio.to_thread(find_control_plane, await control_plane_addresses(client))
     named = [each for each in found if each.role == word and each.role in KNOWN_ROLES]
     if not named:
         roles = sorted({each.role for each in found if each.role in KNOWN_ROLES})
-        hint = (
-            f"the processes are {', '.join([LEADER, *roles])}"
-            if roles
-            else "run this on the servers' machine, as their user"
-        )
+        hint = f"the processes are {', '.join([LEADER, *roles])}" if roles else _LOCAL_HINT
         raise Refusal(f"no process {word!r} of this cluster is running here{did_you_mean(word, roles)}", hint)
     return named[0]

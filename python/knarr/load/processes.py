@@ -11,7 +11,7 @@ import itertools
 import os
 import socket
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -69,12 +69,8 @@ def _parent(pid: int) -> int:
     return int((_PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[1])
 
 
-def _read_proc_link(pid: int, name: str) -> str:
-    return os.readlink(_PROC / str(pid) / name)
-
-
-def _pids() -> Iterator[int]:
-    return (int(each.name) for each in _PROC.glob("[0-9]*"))
+def _network_namespace(pid: int) -> str:
+    return os.readlink(_PROC / str(pid) / "ns/net")
 
 
 def _parse_endpoint(text: str) -> Endpoint:
@@ -108,9 +104,9 @@ def _open_files(pid: int) -> set[str]:
 def _pids_by_netns() -> dict[str, list[int]]:
     """The processes that we may inspect, by network namespace."""
     members: dict[str, list[int]] = {}
-    for pid in _pids():
+    for pid in (int(each.name) for each in _PROC.glob("[0-9]*")):
         with suppress(OSError):
-            members.setdefault(_read_proc_link(pid, "ns/net"), []).append(pid)
+            members.setdefault(_network_namespace(pid), []).append(pid)
     return members
 
 
@@ -119,7 +115,7 @@ def _reached_namespace(address: str, port: int) -> list[int]:
     in several of them, and on another machine, so this looks for the far end of a real connection."""
     namespaces = _pids_by_netns()
     if ip_address(address).is_loopback or ip_address(address).is_unspecified:
-        return namespaces[_read_proc_link(os.getpid(), "ns/net")]
+        return namespaces[_network_namespace(os.getpid())]
     with suppress(OSError), socket.create_connection((address, port), _CONNECT_SECONDS) as probe:
         host, own_port = probe.getsockname()[:2]
         ends = (ip_address(address), port), (ip_address(host), own_port)
@@ -176,7 +172,7 @@ def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
     with suppress(OSError):
         is_supervised = any(Path(word).name == "knarr" for word in _command_line(parent)[:3])
     siblings = {}
-    for pid in _pids_by_netns().get(_read_proc_link(server, "ns/net"), ()):
+    for pid in _pids_by_netns().get(_network_namespace(server), ()):
         with suppress(OSError):
             role = role_of(pid)
             if role in roles and ((is_supervised and _parent(pid) == parent) or peers & _open_files(pid)):

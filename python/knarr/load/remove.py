@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from typing import Final
 
 from knarr import _core
@@ -30,9 +31,8 @@ async def remove(
 ) -> None:
     """Delete the run's objects: namespaces first, because the nodes have to terminate their pods. `kinds` are the
     cluster-scoped kinds that the run created. Raises Refusal with the command to run later."""
-    places = [(NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {NAMESPACES, NODES}, key=str))]
-    for resource, namespace in places:
-        await _delete_until_gone(client, steps, resource, namespace, say)
+    for resource in (NAMESPACES, *sorted(kinds - {NAMESPACES, NODES}, key=str)):
+        await _delete_until_gone(client, steps, resource, "", say)
     if nodes is None:
         return
     nodes.stop()
@@ -98,7 +98,5 @@ async def _delete_matching(client: HttpClient, selector: str, resource: Resource
 
 
 async def _delete(client: HttpClient, resource: Resource, name: str, namespace: str) -> None:
-    try:
+    with suppress(NotFound):
         await client.delete(resource, name, namespace, propagation="Background")
-    except NotFound:
-        return

@@ -45,31 +45,20 @@ def format_slo_status(row: dict[str, Any]) -> str:
     return "-" if row["limit_ms"] is None else "met" if row["held"] else "MISSED"
 
 
+def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
+    """The table cells of one kind of request. The server's own metrics have no count of failures."""
+    times = map(format_latency, (row["p50_ms"], row["p99_ms"]))
+    counts = str(row["count"]), str(row.get("failed", ""))
+    return call_name(row), *counts, *times, format_limit(row["limit_ms"]), format_slo_status(row)
+
+
 def text(result: Result) -> str:
-    rows = [("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL")]
-    for row in result["calls"]:
-        times = (format_latency(row["p50_ms"]), format_latency(row["p99_ms"]))
-        rows.append(
-            (
-                call_name(row),
-                str(row["count"]),
-                str(row["failed"]),
-                *times,
-                format_limit(row["limit_ms"]),
-                format_slo_status(row),
-            )
-        )
-    parts = [table(rows)]
+    parts = [table([("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL"), *map(call_cells, result["calls"])])]
     if result["served"]:
-        rows = [("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")]
+        head = ("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")
         # JSON and the HTML page contain all of them; show only the worst here
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
-        for row in worst:
-            times = (format_latency(row["p50_ms"]), format_latency(row["p99_ms"]))
-            rows.append(
-                (call_name(row), str(row["count"]), "", *times, format_limit(row["limit_ms"]), format_slo_status(row))
-            )
-        parts.append(table(rows))
+        parts.append(table([head, *map(call_cells, worst)]))
     if result["processes"]:
         parts.append(
             table([("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(usage_cells, result["processes"])])
@@ -119,11 +108,8 @@ def remarks(result: Result) -> list[str]:
         "time used on this machine",
     ]
     for fault in result["faults"]:
-        after = (
-            "no request succeeded after it"
-            if fault["gap"] is None
-            else f"requests succeeded again after {fault['gap']} s"
-        )
+        gap = fault["gap"]
+        after = "no request succeeded after it" if gap is None else f"requests succeeded again after {gap} s"
         lines.append(f"{fault['fault']} at {fault['at']:.1f} s: {after}")
     if result["ready"] < result["nodes"]:
         lines.append(f"{result['nodes'] - result['ready']} of the nodes were not Ready when the run ended")
@@ -145,14 +131,13 @@ def remarks(result: Result) -> list[str]:
 def load(path: str) -> Result:
     """Read the output of `-o json`. Raises Refusal, OSError."""
     try:
-        result = json.loads(Path(path).read_bytes())
+        result: Result = json.loads(Path(path).read_bytes())
         text(result)
     except (ValueError, KeyError, TypeError, AttributeError):
         raise Refusal(
             f"{path} is not the result of a run", "create one with: knarr load SCENARIO -o json > FILE"
         ) from None
-    found: Result = result
-    return found
+    return result
 
 
 def compare(one: Result, other: Result) -> str:

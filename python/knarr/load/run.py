@@ -115,18 +115,10 @@ class _Run:
             await watcher.stop()
             await steps.stop()
             if watcher.started and (failure is None or isinstance(failure, WaitTimeout) or steps.moments):
-                times = {
-                    "version": version,
-                    "began": format_time(began),
-                    "seconds": round(seconds, 2),
-                }
-                show(
-                    self._result(watcher, INTERRUPTED if work.cancelled() else str(failure or ""))
-                    | times
-                    | figures
-                    | {"harness": harness}
-                )
-            kinds |= {made.resource for made in steps.made()}
+                result = self._result(watcher, INTERRUPTED if work.cancelled() else str(failure or ""))
+                result |= {"version": version, "began": format_time(began), "seconds": round(seconds, 2)}
+                show(result | figures | {"harness": harness})
+            kinds |= {made.resource for made in steps.object_sets.values()}
             await remove(self._client, steps, self._nodes, {each for each in kinds if not each.namespaced}, self._say)
         finally:
             steps.close()
@@ -297,10 +289,8 @@ class _Run:
         self, what: str, total: int, done: Callable[[], int], work: asyncio.Task[Any] | None = None
     ) -> None:
         """Return when `done` reaches the total, or `work` has ended. Raises Refusal if there is no more progress."""
-        progress = Progress(what, total)
-        self._steps.progress.append(progress)
         moved = time.monotonic()
-        try:
+        with self._steps.showing(Progress(what, total)) as progress:
             while progress.done < total and not (work is not None and work.done()):
                 await asyncio.sleep(_POLL_SECONDS)
                 now = done()
@@ -309,5 +299,3 @@ class _Run:
                 elif time.monotonic() - moved > _READY_MAX:
                     message = f"{what}: {now} of {total}, without progress for {_READY_MAX:g} s"
                     raise Refusal(message, "check that the cluster's controllers are running")
-        finally:
-            self._steps.progress.remove(progress)

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, get_args
 
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object
@@ -139,9 +139,7 @@ class Together:
 
 SingleStep = Create | Scale | Rollout | Delete | Churn | List | Watch | Wait | Kill | Fail | Pause
 Step = SingleStep | Together
-_STEPS: Final[dict[str, type[SingleStep]]] = {
-    step.word: step for step in (Create, Scale, Rollout, Delete, Churn, List, Watch, Wait, Kill, Fail, Pause)
-}
+_STEPS: Final[dict[str, type[SingleStep]]] = {step.word: step for step in get_args(SingleStep)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,9 +229,8 @@ def _parse_header(
 ) -> tuple[dict[str, Any], Reader]:
     """The scenario's own fields, and a parser for steps that knows its defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
-    found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name) | _validate_fields(
-        dict(given), given, "the command line"
-    )
+    found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name)
+    found |= _validate_fields(dict(given), given, "the command line")
     if found.get("profile") == "agent":
         if "watches" in found:
             raise Refusal("the profile agent has a fixed number of watches", "omit 'watches' and --watches")
@@ -394,7 +391,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "renewal": ("a number of seconds, at least 1", lambda value: _is_positive(value) and value >= 1),
     "process": ("a text", _is_text),
     "after": ("a number of seconds, at least 0", lambda value: value == 0 or _is_positive(value)),
-    "pod_start": ("a number of seconds greater than 0", _is_positive),
+    "pod_start": _SECONDS,
     "object": ("a manifest with apiVersion, kind, a short metadata.name and no namespace", _is_manifest),
     "count": ("a whole number, at least 1", _integer_at_least(1)),
     "replicas": ("a whole number, at least 0", _integer_at_least(0)),

@@ -8,20 +8,13 @@ import json
 import os
 import signal
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from knarr import _core
-from knarr.client.errors import (
-    AlreadyExists,
-    ApiError,
-    BadRequest,
-    Forbidden,
-    Invalid,
-    NotFound,
-    Unauthorized,
-)
+from knarr.client.errors import AlreadyExists, ApiError, BadRequest, Forbidden, Invalid, NotFound, Unauthorized
 from knarr.client.http import HttpClient, transport_error
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
@@ -106,7 +99,7 @@ class Steps:
         self._nodes = nodes
         self._pod_start = pod_start if nodes is not None else 0.0
         self._say = say
-        self._made: dict[str, ObjectSet] = {}
+        self.object_sets: dict[str, ObjectSet] = {}
         self._tracks: dict[Resource, _core.Track] = {}
         self._held: list[tuple[_core.HeldWatches, Call]] = []
         self._starts: StartupTracker | None = None
@@ -138,9 +131,6 @@ class Steps:
         for track in self._tracks.values():
             track.cancel()
 
-    def made(self) -> list[ObjectSet]:
-        return list(self._made.values())
-
     async def resource(self, word: str) -> Resource:
         """Resolve the name of a kind. Raises InputError if it is not served."""
         return (await self._kinds.find(word)).resource
@@ -151,6 +141,15 @@ class Steps:
             path = f"{resource.path()}?labelSelector={self.selector.replace('=', '%3D').replace('/', '%2F')}"
             self._tracks[resource] = _core.Track(self._transport, resource.kind, path)
         return self._tracks[resource]
+
+    @contextmanager
+    def showing(self, progress: Progress) -> Iterator[Progress]:
+        """Include the progress in the periodic reports until the block ends."""
+        self.progress.append(progress)
+        try:
+            yield progress
+        finally:
+            self.progress.remove(progress)
 
     # ---- in the background ----
 
@@ -214,7 +213,7 @@ class Steps:
                 at = {"kubectl.kubernetes.io/restartedAt": format_micro_time(clock.now())}
                 return await self._patch(step, "rollout", {"spec": {"template": {"metadata": {"annotations": at}}}})
             case words.Delete():
-                made = self._made[step.of]
+                made = self.object_sets[step.of]
                 call, paths = Call("delete", made.resource.plural), self._paths(made)
                 numbers = list(made.revisions)
                 return await self._send_requests(
@@ -228,7 +227,7 @@ class Steps:
             case words.Watch():
                 return await self._watch(step)
             case words.Wait():
-                made = self._made[step.of]
+                made = self.object_sets[step.of]
                 wanted = [(self._key(made, number), revision) for number, revision in made.revisions.items()]
                 progress, late = await self.wait(made.resource, wanted, step.until, step.timeout, step.of)
                 if late:
@@ -246,7 +245,7 @@ class Steps:
     ) -> Progress:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
-        self._made[_template_name(template)] = made = ObjectSet(resource, _template_name(template))
+        self.object_sets[_template_name(template)] = made = ObjectSet(resource, _template_name(template))
         item = template | {"metadata": template["metadata"] | {"name": f"{made.name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
@@ -259,7 +258,7 @@ class Steps:
     async def _patch(
         self, step: words.Scale | words.Rollout, verb: str, patch: Object, subresource: str = ""
     ) -> Progress:
-        made = self._made[step.of]
+        made = self.object_sets[step.of]
         call = Call("patch", f"{made.resource.plural}/{subresource}" if subresource else made.resource.plural)
         paths = self._paths(made, f"/{subresource}" if subresource else "")
         numbers, body = list(made.revisions), json.dumps(patch)
@@ -337,11 +336,9 @@ class Steps:
 
     async def _watch(self, step: words.Watch) -> Progress:
         call, paths = await self._list_targets(step)
-        progress = Progress(f"watch {step.kind}", step.count)
-        self.progress.append(progress)
         watches = _core.HeldWatches(self._transport, paths, step.count, step.rate)
         self._held.append((watches, call))
-        try:
+        with self.showing(Progress(f"watch {step.kind}", step.count)) as progress:
             end = None
             while progress.done < step.count:
                 await asyncio.sleep(_POLL_SECONDS)
@@ -350,8 +347,6 @@ class Steps:
                     end = end or time.monotonic() + _SILENCE_MAX
                     if time.monotonic() > end:  # the missing ones were refused, and are counted
                         break
-        finally:
-            self.progress.remove(progress)
         return progress
 
     # ---- waiting ----
@@ -362,9 +357,7 @@ class Steps:
         """Wait until all are ready, bound, or gone. Returns what is missing after `most` seconds, else ""."""
         track = self.track(resource)
         track.want(wanted)
-        progress = Progress(f"wait until {what} {until}", len(wanted), most)
-        self.progress.append(progress)
-        try:
+        with self.showing(Progress(f"wait until {what} {until}", len(wanted), most)) as progress:
             while not track.synced or progress.done < len(wanted):
                 if time.monotonic() > progress.began + most:
                     done = f"{progress.done} of {len(wanted)} {resource.plural} of {what!r}"
@@ -372,17 +365,11 @@ class Steps:
                 await asyncio.sleep(_POLL_SECONDS)
                 if track.synced:
                     progress.done = len(wanted) - track.missing(until)
-        finally:
-            self.progress.remove(progress)
         return progress, ""
 
     async def _pause(self, what: str, seconds: float) -> Progress:
-        progress = Progress(what, 1, seconds)
-        self.progress.append(progress)
-        try:
+        with self.showing(Progress(what, 1, seconds)) as progress:
             await asyncio.sleep(seconds)
-        finally:
-            self.progress.remove(progress)
         progress.done = 1
         return progress
 

@@ -51,11 +51,8 @@ def _display_name(item: Mapping[str, Any]) -> str:
         return "this object"
     if not isinstance(meta, Mapping) or not meta.get("name"):
         return str(item["kind"])
-    return (
-        f"{item['kind']} {meta['namespace']}/{meta['name']}"
-        if meta.get("namespace")
-        else f"{item['kind']} {meta['name']}"
-    )
+    namespace = f"{meta['namespace']}/" if meta.get("namespace") else ""
+    return f"{item['kind']} {namespace}{meta['name']}"
 
 
 def wrap(value: Any) -> Any:

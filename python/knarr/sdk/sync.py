@@ -3,43 +3,34 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overload
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.client.protocol import Params, PatchBody, PatchType
+from knarr.client.protocol import Params
 from knarr.client.wire import Blocking, Wire, each, finish
-from knarr.sdk.client import PAGE, Client, Event, K, Manifest, Selector
+from knarr.sdk.client import PAGE, Client, Event, K, Selector
 from knarr.sdk.informer import Index, SyncInformer
 from knarr.sdk.streams import Ended, Session
-from knarr.sdk.wait import Condition
-
-if TYPE_CHECKING:
-    from knarr.diagnosis import Diagnosis
 
 P = ParamSpec("P")
 T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 Items = list[Any]
 
 
-class _Context(Protocol[T_co]):
-    async def __aenter__(self) -> T_co: ...
-    async def __aexit__(self, *exc: Any) -> None: ...
-
-
-class Within(Generic[T]):
+class SyncContext(Generic[T]):
     """Converts an `async with` to a `with`."""
 
-    def __init__(self, context: _Context[T]) -> None:
+    def __init__(self, context: AbstractAsyncContextManager[T]) -> None:
         self._context = context
 
     def __enter__(self) -> T:
         return finish(self._context.__aenter__())
 
-    def __exit__(self, *exc: object) -> None:
+    def __exit__(self, *exc: Any) -> None:
         finish(self._context.__aexit__(*exc))
 
 
@@ -100,6 +91,18 @@ class SyncHttp:
 
 
 def _blocking(
+    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[SyncClient, P], T]:
+    """Wrap an async method of `Client` as a blocking method of `SyncClient`."""
+
+    @wraps(method)
+    def call(self: SyncClient, /, *arguments: P.args, **options: P.kwargs) -> T:
+        return finish(method(self._client, *arguments, **options))
+
+    return call
+
+
+def _blocking_iterator(
     method: Callable[Concatenate[Client, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[SyncClient, P], Iterator[T]]:
     """Wrap an async generator method of `Client` as a blocking method of `SyncClient`."""
@@ -150,16 +153,6 @@ class SyncClient:
     def watch(self, kind: Any, namespace: str | None = None, **options: Any) -> Iterator[Event]:
         return each(self._client.watch(kind, namespace, **options))
 
-    def wait(
-        self,
-        target: Any,
-        condition: Condition = "condition=Ready",
-        *,
-        namespace: str | None = None,
-        timeout: float | None = 60,
-    ) -> Any:
-        return finish(self._client.wait(target, condition, namespace=namespace, timeout=timeout))
-
     def informer(
         self,
         kind: Any,
@@ -179,54 +172,6 @@ class SyncClient:
 
         return SyncInformer(make)
 
-    def why(self, target: Any = None, name: str = "", namespace: str | None = None) -> Diagnosis:
-        return finish(self._client.why(target, name, namespace))
-
-    def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
-        return finish(self._client.create(what, namespace=namespace, dry_run=dry_run))
-
-    def apply(self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False) -> Any:
-        return finish(self._client.apply(what, namespace=namespace, force=force, dry_run=dry_run))
-
-    def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
-        return finish(self._client.update(item, subresource=subresource, dry_run=dry_run))
-
-    def patch(
-        self,
-        target: Any,
-        patch: PatchBody,
-        *,
-        namespace: str | None = None,
-        type: PatchType = "merge",
-        subresource: str = "",
-        dry_run: bool = False,
-    ) -> Any:
-        changed = self._client.patch(
-            target, patch, namespace=namespace, type=type, subresource=subresource, dry_run=dry_run
-        )
-        return finish(changed)
-
-    def delete(
-        self,
-        target: Any,
-        name: str = "",
-        namespace: str | None = None,
-        *,
-        grace_period: int | None = None,
-        propagation: Literal["", "Background", "Foreground", "Orphan"] = "",
-        missing_ok: bool = False,
-    ) -> None:
-        deleted = self._client.delete(
-            target, name, namespace, grace_period=grace_period, propagation=propagation, missing_ok=missing_ok
-        )
-        finish(deleted)
-
-    def scale(self, target: Any, replicas: int, *, namespace: str | None = None) -> None:
-        finish(self._client.scale(target, replicas, namespace=namespace))
-
-    def evict(self, pod: Any, *, namespace: str | None = None, grace_period: int | None = None) -> None:
-        finish(self._client.evict(pod, namespace=namespace, grace_period=grace_period))
-
     @overload
     def logs(self, pod: Any, container: str = "", *, follow: Literal[True], **options: Any) -> Iterator[str]: ...
     @overload
@@ -236,7 +181,17 @@ class SyncClient:
         logs = self._client.logs(pod, container, follow=follow, **options)
         return each(aiter(logs)) if follow else finish(logs._all())
 
-    search_logs = _blocking(Client.search_logs)
+    wait = _blocking(Client.wait)
+    why = _blocking(Client.why)
+    create = _blocking(Client.create)
+    apply = _blocking(Client.apply)
+    update = _blocking(Client.update)
+    patch = _blocking(Client.patch)
+    delete = _blocking(Client.delete)
+    scale = _blocking(Client.scale)
+    evict = _blocking(Client.evict)
+    cp = _blocking(Client.cp)
+    search_logs = _blocking_iterator(Client.search_logs)
 
     @overload
     def exec(
@@ -268,18 +223,10 @@ class SyncClient:
     def attach(self, pod: Any, container: str = "", **options: Any) -> SyncSession:
         return SyncSession(finish(self._client.attach(pod, container, **options).__aenter__()))
 
-    def port_forward(self, pod: Any, port: int, *, namespace: str | None = None, local_port: int = 0) -> Within[int]:
-        return Within(self._client.port_forward(pod, port, namespace=namespace, local_port=local_port))
-
-    def cp(
-        self,
-        source: str | os.PathLike[str],
-        to: str | os.PathLike[str],
-        container: str = "",
-        *,
-        namespace: str | None = None,
-    ) -> None:
-        finish(self._client.cp(source, to, container, namespace=namespace))
+    def port_forward(
+        self, pod: Any, port: int, *, namespace: str | None = None, local_port: int = 0
+    ) -> SyncContext[int]:
+        return SyncContext(self._client.port_forward(pod, port, namespace=namespace, local_port=local_port))
 
     # Defined last, because it would shadow the built-in `list` in the other methods' annotations.
     def list(

@@ -18,7 +18,7 @@ def command() -> None:
 
 @command.command()
 @options.data_dir
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def status(data_dir: str | None, output: str | None) -> None:
     """Show when each certificate expires."""
     from knarr.cluster.pki.renewal import list_certificates

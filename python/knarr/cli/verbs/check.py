@@ -15,7 +15,7 @@ from knarr.cluster.refusal import Refusal
 @click.command()
 @options.data_dir
 @options.host_settings
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     """Check this host and its settings, and show how to fix each problem.
 

@@ -18,7 +18,7 @@ TOKEN_TTL_SECONDS = 24 * 3600
 @options.data_dir
 @options.host_settings
 @click.option("--detach", is_flag=True, expose_value=False, help="Run in the background, as `init` always does.")
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     """Start a cluster on this host, and print the commands that join other hosts.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
 import click
 
@@ -22,14 +23,8 @@ def parse_duration(_context: click.Context, _parameter: click.Parameter, text: s
     return found
 
 
-timeout = click.option(
-    "--timeout",
-    default="5m",
-    show_default=True,
-    metavar="DURATION",
-    callback=parse_duration,
-    help="Give up when a stage makes no progress for this long.",
-)
+duration_option = partial(click.option, show_default=True, metavar="DURATION", callback=parse_duration)
+timeout = duration_option("--timeout", default="5m", help="Give up when a stage makes no progress for this long.")
 skip = click.option(
     "--skip",
     multiple=True,
@@ -45,7 +40,7 @@ def command() -> None:
 
 @command.command()
 @options.data_dir
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def status(data_dir: str | None, output: str | None) -> None:
     """Show the stage of the last rotation, and who has not followed it."""
     from knarr.cluster import rotation
@@ -80,14 +75,7 @@ def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: fl
 
 @command.command()
 @options.data_dir
-@click.option(
-    "--grace",
-    default="2m",
-    show_default=True,
-    metavar="DURATION",
-    callback=parse_duration,
-    help="How long pods must have had their new tokens.",
-)
+@duration_option("--grace", default="2m", help="How long pods must have had their new tokens.")
 @timeout
 @skip
 def retire(data_dir: str | None, grace: float, timeout: float, skip: tuple[str, ...]) -> None:

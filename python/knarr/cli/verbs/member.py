@@ -21,7 +21,7 @@ def command() -> None:
 
 @command.command("list")
 @options.data_dir
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
     found = admin_client.get_members(load(data_dir))

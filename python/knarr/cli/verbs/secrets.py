@@ -19,7 +19,7 @@ def command() -> None:
 
 @command.command()
 @options.data_dir
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def status(data_dir: str | None, output: str | None) -> None:
     """Show the key, the Secrets that use it, and how far each master is. The exit code is 1 if a master holds up a
     change, or has a problem with its key file."""

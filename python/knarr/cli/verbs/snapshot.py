@@ -17,7 +17,6 @@ from knarr.cluster.config import is_given, load, saved_settings
 from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import declarations
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.kits.text.timestamps import format_time
 
@@ -26,10 +25,6 @@ FILE_OR_URL = click.Path(dir_okay=False)  # as text, because a Path drops one sl
 identity_option = click.option(
     "--identity", type=FILE, metavar="FILE", help="The private key of an encrypted snapshot."
 )
-
-
-def s3_options(function: options.Function) -> options.Function:
-    return options.with_options(function, declarations.S3)
 
 
 def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -54,7 +49,7 @@ def command() -> None:
 @command.command()
 @options.data_dir
 @click.argument("file", type=FILE_OR_URL, required=False)
-@s3_options
+@options.s3_settings
 def save(data_dir: str | None, file: str | None, **given: Any) -> None:
     """Save everything acknowledged so far, and verify it. Without FILE, make the next backup in --snapshot-dir now.
 
@@ -93,7 +88,7 @@ def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any
 @options.data_dir
 @click.argument("file", type=FILE_OR_URL)
 @identity_option
-@s3_options
+@options.s3_settings
 def status(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Show what a file contains."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
@@ -104,7 +99,7 @@ def status(data_dir: str | None, file: str, identity: Path | None, **given: Any)
 @options.data_dir
 @click.argument("file", type=FILE_OR_URL)
 @identity_option
-@s3_options
+@options.s3_settings
 def verify(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Check that a file can be restored. Its data is loaded in a temporary directory."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
@@ -115,7 +110,7 @@ def verify(data_dir: str | None, file: str, identity: Path | None, **given: Any)
 @command.command("list")
 @options.data_dir
 @click.argument("location", required=False)
-@s3_options
+@options.s3_settings
 def list_backups(data_dir: str | None, location: str | None, **given: Any) -> None:
     """List the files in a directory or in s3://BUCKET/PREFIX, oldest first. The default is --snapshot-dir."""
     values = host_settings(data_dir, given) if not location or is_url(location) else {}

@@ -18,7 +18,7 @@ from knarr.cluster.status import audit_status, backup_status, host_status, login
 
 @click.command()
 @options.data_dir
-@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+@options.json_output
 def command(data_dir: str | None, output: str | None) -> None:
     """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
     hint says what to do."""

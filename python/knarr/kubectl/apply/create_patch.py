@@ -61,10 +61,8 @@ def _difference(schema: Schema, old: Object, new: Object, want: _DiffOptions, *,
         if name not in old or type(before) is not type(value) or not isinstance(value, (dict, list)):
             if want.changes and not (name in old and json_equal(before, value)):
                 patch[name] = value
-        elif isinstance(value, dict):
-            patch |= _diff_object(schema, name, before, value, want)
         else:
-            patch |= _diff_list(schema, name, before, value, want)
+            patch |= _diff_field(schema, name, before, value, want)
     if want.deletions:
         patch |= {name: None for name in old if name not in new}
     kept = sorted(name for name, value in new.items() if value is not None) if retain else []
@@ -73,26 +71,23 @@ def _difference(schema: Schema, old: Object, new: Object, want: _DiffOptions, *,
     return patch
 
 
-def _diff_object(schema: Schema, name: str, old: Object, new: Object, want: _DiffOptions) -> Object:
+def _diff_field(schema: Schema, name: str, old: Any, new: Any, want: _DiffOptions) -> Object:
+    """The patch for a field whose old and new values are both objects or both lists."""
     try:
         inner, rule = schema.field(name)
     except UnknownField:  # a field that the schema does not have is fine as long as nobody changes it
         if json_equal(old, new):
             return {}
         raise
+    if isinstance(new, list):
+        return _diff_list(inner, rule, name, old, new, want)
     if rule.strategy == "replace":
         return {name: new} if want.changes else {}
     patch = _difference(inner, old, new, want, retain=rule.retain)
     return {name: patch} if patch else {}
 
 
-def _diff_list(schema: Schema, name: str, old: list[Any], new: list[Any], want: _DiffOptions) -> Object:
-    try:
-        inner, rule = schema.field(name)
-    except UnknownField:
-        if json_equal(old, new):
-            return {}
-        raise
+def _diff_list(inner: Schema, rule: MergeRule, name: str, old: list[Any], new: list[Any], want: _DiffOptions) -> Object:
     if rule.strategy != "merge":
         return {name: new} if want.changes and not json_equal(old, new) else {}
     if not old:

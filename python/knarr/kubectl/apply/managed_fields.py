@@ -20,9 +20,9 @@ from knarr.kubectl.session import Object, Place, Session
 
 CLIENT_SIDE: Final = "kubectl-client-side-apply"
 SERVER_SIDE: Final = "kubectl"
-_ANNOTATION: Final = "kubectl-last-applied"
+_ANNOTATION_MANAGER: Final = "kubectl-last-applied"
 _RETRIES: Final = 5
-_RETRY: Final = "This is non-fatal and will be retried next time you apply. Error:"
+RETRY_NOTE: Final = "This is non-fatal and will be retried next time you apply. Error:"
 
 Entry = dict[str, Any]
 
@@ -44,7 +44,7 @@ def migrate_to_server_side(
             item = _keep_annotation(session, place, item, query)
     except ApiError as error:
         what = "failed to migrate kubectl.kubernetes.io/last-applied-configuration for Server-Side Apply."
-        session.warn(f"Warning: {what} {_RETRY} {error.message}")
+        session.warn(f"Warning: {what} {RETRY_NOTE} {error.message}")
         return item, False
     old = {entry["manager"] for entry in _last_applied_owners(item, "Update")}
     try:
@@ -68,7 +68,7 @@ def migrate_to_server_side(
                 item = session.get(place.path())
     except ApiError as error:
         what = "server rejected managed fields migration to Server-Side Apply."
-        session.warn(f"Warning: {what} {_RETRY} {error.message}")
+        session.warn(f"Warning: {what} {RETRY_NOTE} {error.message}")
     return item, False
 
 
@@ -76,7 +76,7 @@ def _keep_annotation(session: Session, place: Place, item: Object, query: Mappin
     meta = {name: item["metadata"][name] for name in ("name", "namespace") if name in item["metadata"]}
     only = {"apiVersion": item["apiVersion"], "kind": item["kind"]}
     only["metadata"] = meta | {"annotations": {LAST_APPLIED: last_applied(item)}}
-    return session.patch(place.path(), "apply", only, {**query, "fieldManager": _ANNOTATION})
+    return session.patch(place.path(), "apply", only, {**query, "fieldManager": _ANNOTATION_MANAGER})
 
 
 def _last_applied_owners(item: Object, operation: str) -> list[Entry]:

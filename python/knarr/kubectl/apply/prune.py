@@ -14,7 +14,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.resource.builder import Item, fetch
 from knarr.kubectl.resource.mutation import last_applied
-from knarr.kubectl.session import Object, Place, Session
+from knarr.kubectl.session import Place, Session
 
 PRUNE: Final = (
     Flag("prune", "Delete what was applied earlier, but is not in the files any more.", False),
@@ -55,9 +55,4 @@ def find_stale(session: Session, kinds: Sequence[Served], namespaces: Iterable[s
             scope = "namespaced" if resource.namespaced else "nonNamespaced"
             kind = f"{resource.group}/{resource.version}, Kind={resource.kind}"
             raise CommandError(f"error pruning {scope} object {kind}: {error.message}") from None
-        yield from (item for item in found if last_applied(item.object) and _uid(item.object) not in uids)
-
-
-def _uid(item: Object) -> str:
-    uid: str = item["metadata"]["uid"]
-    return uid
+        yield from (item for item in found if last_applied(item.object) and item.object["metadata"]["uid"] not in uids)

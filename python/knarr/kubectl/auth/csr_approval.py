@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final
 
-from knarr.client.errors import ApiError, Conflict
+from knarr.client.errors import Conflict
 from knarr.kits.text.timestamps import format_time
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, manifests
@@ -38,12 +38,10 @@ def _approve_or_deny(session: Session, line: Line, verb: str, condition: str) ->
     show = printer(session, condition.lower())
     errors: list[Exception] = []
     for place in _find_requests(session, line):
-        try:
+        with collect_errors(errors):
             found = session.get(place.path())
             _add_condition(session, place, verb, condition)
             show(found)
-        except (ApiError, CommandError) as error:
-            errors.append(error)
     raise_all(errors)
 
 

@@ -23,10 +23,11 @@ SUBJECTS: Final = (
     Flag("serviceaccount", "A service account, as NAMESPACE:NAME; may be repeated.", ()),
 )
 
-_VERBS: Final = (
+VERBS: Final = (
     *("*", "get", "delete", "list", "create", "update", "patch", "watch", "proxy", "deletecollection"),
     *("use", "bind", "escalate", "impersonate"),
 )
+URL_VERBS: Final = ("*", "get", "post", "put", "delete", "patch", "head", "options")
 _ROLES: Final = (("roles", GROUP), ("clusterroles", GROUP))
 #: Verbs that only these resources have, with their groups.
 _SPECIAL: Final = {
@@ -68,7 +69,7 @@ def targets_from_flags(session: Session, flags: Flags) -> list[Target]:
 def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) -> None:
     """Raises CommandError for verbs and resources that do not go together."""
     for verb in allowed:
-        if verb not in _VERBS:
+        if verb not in VERBS:
             session.warn(f"Warning: '{verb}' is not a standard resource verb")
     for target in wanted:
         if not target.resource:

@@ -8,7 +8,7 @@ from knarr.client.discovery import Served
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import encode
+from knarr.kubectl.printers.output import NO_HEADERS, encode
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
@@ -88,7 +88,7 @@ COMMAND = Command(
         Flag("verbs", "Only kinds with all of these verbs.", default=(), commas=True),
         Flag("categories", "Only kinds in all of these categories.", default=(), commas=True),
         Flag("sort-by", "name or kind, instead of the group."),
-        Flag("no-headers", "Print a table without its first line.", default=False),
+        NO_HEADERS,
         Flag("show-managed-fields", "Has no effect: the list has none.", default=False),
         Flag("cached", "Allow an old list. There is none, so the server is always asked.", default=False),
     ),

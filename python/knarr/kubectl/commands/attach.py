@@ -20,7 +20,7 @@ def _attach(session: Session, line: Line) -> None:
         saw = f"saw {len(words)}: [{' '.join(words)}]"
         raise CommandError(f"expected POD, TYPE/NAME, or TYPE NAME, (at most 2 arguments) {saw}")
     pod = pod_of(session, lookup(session, "/".join(words)), flags.pod_running_timeout)
-    attach(session, pod.place, flags.container, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
+    attach(session, pod.place, flags.container)
 
 
 COMMAND = Command(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -22,13 +21,13 @@ from knarr.kubectl.generators.debug import (
     may_lack_capabilities,
     node_pod,
 )
+from knarr.kubectl.generators.objects import random_suffix
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
 from knarr.kubectl.resource.builder import FILENAME, Item
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
 from knarr.kubectl.workloads.pods import CONTAINER, named_or_in_files
 
-_LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")
 _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
 
@@ -51,7 +50,7 @@ def _debug(session: Session, line: Line) -> None:
         attach = flags.attach if flags.is_given("attach") else flags.stdin
         if attach and container:
             _wait_for_container(session, pod, container)
-            attach_or_log(session, pod, container, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
+            attach_or_log(session, pod, container)
 
 
 # ---- the command line ----
@@ -183,22 +182,18 @@ def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Pla
 
 def _debug_node(session: Session, wanted: DebugOptions, node: str) -> tuple[Place, str]:
     name = session.flags.container or "debugger"
-    place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{_random_suffix()}")
+    place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{random_suffix()}")
     _notify(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
     session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(wanted, node, place.name, name))
     return place, name
 
 
 def _new_container_name(session: Session, pod: Object) -> str:
-    name = f"debugger-{_random_suffix()}"
+    name = f"debugger-{random_suffix()}"
     while container_named(pod, name) is not None:
-        name = f"debugger-{_random_suffix()}"
+        name = f"debugger-{random_suffix()}"
     _notify(session, f"Defaulting debug container name to {name}.")
     return name
-
-
-def _random_suffix() -> str:
-    return "".join(random.choices(_LETTERS, k=5))
 
 
 def _notify(session: Session, text: str) -> None:

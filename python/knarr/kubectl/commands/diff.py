@@ -26,8 +26,8 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, format_for_user
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import hide_managed_fields
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
-from knarr.kubectl.resource.mutation import field_manager, without_last_applied
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests, require_only_files
+from knarr.kubectl.resource.mutation import field_manager, require_name, warn_if_deleting, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 4
@@ -51,10 +51,7 @@ def _diff(session: Session, line: Line) -> None:
 def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -> None:
     """Write both states of each object."""
     flags = line.flags
-    if line.words:
-        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
-    if not flags.filename:
-        raise CommandError("must specify one of -f and -k")
+    require_only_files(line)
     if flags.force_conflicts and not flags.server_side:
         raise CommandError("--force-conflicts only works with --server-side")
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
@@ -64,9 +61,7 @@ def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -
         old, new = _live_and_merged(session, item, params)
         if old:
             uids.add(old["metadata"]["uid"])
-            if old["metadata"].get("deletionTimestamp"):
-                said = f"Detected changes to resource {item.place.name} which is currently being deleted."
-                session.warn(f"Warning: {said}")
+            warn_if_deleting(session, old)
         namespaces |= {item.place.namespace} - {""}
         before, after = (hide_managed_fields(each, flags) if each else {} for each in (old, new))
         if new.get("kind") == "Secret" and new.get("apiVersion") == "v1":
@@ -81,8 +76,7 @@ def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -
 def _live_and_merged(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, Object]:
     """The live object ({} if there is none), and what would become of it."""
     flags, place = session.flags, item.place
-    if not place.name:
-        raise CommandError("resource name may not be empty")
+    require_name(place)
     for attempt in range(_ATTEMPTS):
         last = attempt == _ATTEMPTS - 1
         try:
@@ -118,14 +112,8 @@ def mask_secret(old: Object, new: Object) -> tuple[Object, Object]:
 
 def _save_object(folder: Path, place: Place, item: Object) -> None:
     resource = place.served.resource
-    parts = (
-        *([resource.group] if resource.group else []),
-        resource.version,
-        resource.kind,
-        place.namespace,
-        place.name,
-    )
-    (folder / ".".join(parts)).write_text(yaml_dump(item) if item else "")
+    name = ".".join((resource.api_version.replace("/", "."), resource.kind, place.namespace, place.name))
+    (folder / name).write_text(yaml_dump(item) if item else "")
 
 
 def _run_diff_program(live: str, merged: str) -> int:

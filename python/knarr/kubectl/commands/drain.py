@@ -6,7 +6,7 @@ from knarr.client.drain import Options, check_pod, is_overdue, remove
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.drain.nodes import nodes, print_result, set_schedulability
-from knarr.kubectl.errors import AggregateError, CommandError
+from knarr.kubectl.errors import AggregateError, CommandError, join_messages
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, dry_run
 from knarr.kubectl.resource.builder import SELECTOR, pages
@@ -104,8 +104,7 @@ def _namespaced_name(pod: Object) -> str:
 
 
 def _join_errors(errors: list[Exception]) -> str:
-    texts = list(dict.fromkeys(map(str, errors)))
-    return texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"
+    return join_messages(list(dict.fromkeys(map(str, errors))))
 
 
 COMMAND = Command(

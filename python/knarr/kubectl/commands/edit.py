@@ -7,9 +7,9 @@ from knarr.kubectl.apply.patcher import two_way_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.printers.output import PRINT, printer, without_metadata
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.editor import IDENTITY_CHANGED, LINE_ENDINGS, edit, without_managed_fields
+from knarr.kubectl.resource.editor import IDENTITY_CHANGED, LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import (
     RECORD,
     SAVE_CONFIG,
@@ -30,7 +30,7 @@ def _edit(session: Session, line: Line) -> None:
     items: list[Item] = []
 
     def submit(item: Item, new: Object) -> None:
-        old = without_managed_fields(item.object)
+        old = without_metadata(item.object, "managedFields")
         if flags.save_config:
             new = with_last_applied(new)
         if json_equal(old, new):

@@ -7,10 +7,10 @@ from datetime import datetime
 
 from knarr.kits.text.timestamps import parse_time
 from knarr.kubectl.command import Command
-from knarr.kubectl.describe.values import age
+from knarr.kubectl.describe.values import event_age
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, Printer, format_printer, items_of
+from knarr.kubectl.printers.output import NO_HEADERS, PRINT, Printer, format_printer, items_of
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, with_type_meta
@@ -87,17 +87,7 @@ def _event_row(event: Object, *, with_namespace: bool) -> list[str]:
     about = event["involvedObject"]
     subject = f"{about.get('kind', '')}/{about.get('name', '')}"
     cells = [event.get("type", ""), event.get("reason", ""), subject, (event.get("message") or "").strip()]
-    return [event["metadata"]["namespace"]] * with_namespace + [_last_seen(event), *map(escape_controls, cells)]
-
-
-def _last_seen(event: Object) -> str:
-    """Format an event's age: `5s`, or `5s (x3 over 2m)`."""
-    first = age(event.get("eventTime") or event.get("firstTimestamp"))
-    series = event.get("series")
-    if series:
-        return f"{age(series.get('lastObservedTime'))} (x{series.get('count', 0)} over {first})"
-    count = event.get("count") or 0
-    return f"{age(event.get('lastTimestamp'))} (x{count} over {first})" if count > 1 else first
+    return [event["metadata"]["namespace"]] * with_namespace + [event_age(event), *map(escape_controls, cells)]
 
 
 COMMAND = Command(
@@ -110,7 +100,7 @@ COMMAND = Command(
         Flag("for", "Only events about this object: pod/web."),
         Flag("types", "Only events of these types: Normal, Warning.", default=(), commas=True),
         Flag("watch", "Go on with new events.", default=False, short="w"),
-        Flag("no-headers", "Print a table without its first line.", default=False),
+        NO_HEADERS,
         Flag("chunk-size", "How many events to request at once. 0: all.", default=_PAGE),
     ),
 )

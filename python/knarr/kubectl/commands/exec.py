@@ -26,8 +26,7 @@ def _exec(session: Session, line: Line) -> None:
         raise CommandError("cannot exec into multiple objects at a time" if items else "the file has no objects")
     pod = pod_of(session, items[0], flags.pod_running_timeout)
     container = container_to_use(pod.object, flags.container, None if flags.quiet else session.warn)
-    command = line.after_dash
-    execute(session, pod.place, container, command, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
+    execute(session, pod.place, container, line.after_dash)
 
 
 COMMAND = Command(

@@ -15,6 +15,7 @@ from knarr.kubectl.generators.objects import (
     create,
     metadata,
     new_object,
+    non_empty,
     parse_int_or_string,
     parse_labels,
 )
@@ -23,13 +24,7 @@ from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 
-_KINDS: Final = {
-    ("", "ReplicationController"),
-    ("", "Service"),
-    ("", "Pod"),
-    ("apps", "Deployment"),
-    ("apps", "ReplicaSet"),
-}
+_EXPOSABLE_KINDS: Final = ("ReplicationController", "Service", "Pod", "Deployment.apps", "ReplicaSet.apps")
 _NAME_LENGTH: Final = 63
 
 
@@ -38,8 +33,9 @@ def _expose(session: Session, line: Line) -> None:
 
     def expose(item: Item) -> None:
         resource = item.place.served.resource
-        if (resource.group, resource.kind) not in _KINDS:
-            raise CommandError(f"cannot expose a {'.'.join(filter(None, (resource.kind, resource.group)))}")
+        kind = ".".join(filter(None, (resource.kind, resource.group)))
+        if kind not in _EXPOSABLE_KINDS:
+            raise CommandError(f"cannot expose a {kind}")
         service = apply_overrides(_build_service(session, flags, item.object), flags)
         create(session, SERVICES, service, done="exposed")
 
@@ -52,19 +48,15 @@ def _build_service(session: Session, flags: Flags, item: Object) -> Object:
     ports = [flags.port] if flags.port else list(protocols_by_port(item))
     if not ports and flags.cluster_ip != "None":
         raise CommandError("couldn't find port via --port flag or introspection")
-    spec: Object = {}
-    if made := _service_ports(flags, ",".join(ports).split(",") if ports else [], protocols_by_port(item)):
-        spec["ports"] = made
-    spec["selector"] = selector
-    for field, value in (
-        ("clusterIP", flags.cluster_ip),
-        ("type", flags.type),
-        ("externalIPs", [flags.external_ip] if flags.external_ip else None),
-        ("sessionAffinity", flags.session_affinity),
-        ("loadBalancerIP", flags.load_balancer_ip if flags.type == "LoadBalancer" else None),
-    ):
-        if value:
-            spec[field] = value
+    spec = non_empty(
+        ports=_service_ports(flags, ",".join(ports).split(",") if ports else [], protocols_by_port(item)),
+        selector=selector,
+        clusterIP=flags.cluster_ip,
+        type=flags.type,
+        externalIPs=[flags.external_ip] if flags.external_ip else None,
+        sessionAffinity=flags.session_affinity,
+        loadBalancerIP=flags.load_balancer_ip if flags.type == "LoadBalancer" else None,
+    )
     if flags.session_affinity not in ("", "None", "ClientIP"):
         raise CommandError(f"unknown session affinity: {flags.session_affinity}")
     meta = item["metadata"]
@@ -125,8 +117,7 @@ def _service_ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) 
         for protocol in found:
             name = f"port-{at}" if len(ports) > 1 else ""
             name = f"port-{at}-{protocol.lower()}" if len(found) > 1 else name
-            entry = {"protocol": protocol, "port": port, "targetPort": target}
-            made.append(({"name": name} if name else {}) | entry)
+            made.append(non_empty(name=name) | {"protocol": protocol, "port": port, "targetPort": target})
     return made
 
 

@@ -13,25 +13,21 @@ from knarr.client.wire import each
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, Printer, format_printer
+from knarr.kubectl.printers.output import FORMATS, NO_HEADERS, PRINT, Printer, format_printer
 from knarr.kubectl.printers.table import TablePrinter, as_table
 from knarr.kubectl.resource.builder import (
     ALL_NAMESPACES,
     FIELD_SELECTOR,
     FILES,
     SELECTOR,
-    Item,
-    find,
+    find_places,
     get,
     pages,
     with_type_meta,
 )
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
-_FORMATS: Final = (
-    *("custom-columns", "custom-columns-file", "go-template", "go-template-file", "json", "jsonpath"),
-    *("jsonpath-as-json", "jsonpath-file", "name", "template", "templatefile", "wide", "yaml"),
-)
+_FORMATS: Final = tuple(sorted((*FORMATS, "custom-columns", "custom-columns-file", "wide")))
 _PAGE: Final = 500
 
 Responses = list[tuple[Place, Object]]
@@ -53,7 +49,7 @@ def _get(session: Session, line: Line) -> None:
         raise CommandError("--output-watch-events option can only be used with --watch or --watch-only")
     if flags.show_labels and flags.output not in ("", "wide"):
         raise CommandError(f"--show-labels option cannot be used with {flags.output} printer")
-    targets = [found.place if isinstance(found, Item) else found for found in find(session, line, lists=True)]
+    targets = list(find_places(session, line, lists=True))
     if flags.subresource and not all(target.name for target in targets):
         raise CommandError("subresource cannot be used when bulk resources are specified")
     show = _printer(session)
@@ -177,7 +173,7 @@ COMMAND = Command(
         Flag("watch", "Go on with every change.", default=False, short="w"),
         Flag("watch-only", "Print changes only.", default=False),
         Flag("output-watch-events", "Print what happened to an object, too: ADDED, MODIFIED, DELETED.", default=False),
-        Flag("no-headers", "Print a table without its first line.", default=False),
+        NO_HEADERS,
         Flag("show-labels", "Add a column with all labels.", default=False),
         Flag("label-columns", "Add columns with these labels.", default=(), short="L", commas=True),
         Flag("show-kind", "Print the kind with each name.", default=False),

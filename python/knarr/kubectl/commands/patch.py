@@ -11,7 +11,7 @@ from knarr.files.documents import documents as documents_in
 from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, format_open_error, raise_all
+from knarr.kubectl.errors import CommandError, collect_errors, format_open_error, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
@@ -60,10 +60,8 @@ def _patch(session: Session, line: Line) -> None:
         return
     errors: list[Exception] = []
     for found in manifests(session, flags, errors):
-        try:
+        with collect_errors(errors):
             change(found)
-        except (ApiError, CommandError) as error:
-            errors.append(error)
     raise_all(errors)
 
 

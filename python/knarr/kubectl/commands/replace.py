@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, Item, manifests
 from knarr.kubectl.resource.delete import DELETE, DeleteOptions, delete, wait
@@ -16,6 +18,7 @@ from knarr.kubectl.resource.mutation import (
     SUBRESOURCE,
     VALIDATE,
     field_manager,
+    require_name,
     with_saved_config,
     with_source,
     write_params,
@@ -59,15 +62,12 @@ def _validate_flags(flags: Flags) -> None:
 
 def _put(session: Session, place: Place, wanted: Object, params: dict[str, str]) -> Object:
     """Replace the object. Without a version in the file, replace whatever there is."""
-    if not place.name:
-        raise CommandError("resource name may not be empty")
+    require_name(place)
     path = place.path(session.flags.subresource)
     if not wanted["metadata"].get("resourceVersion"):
-        try:
+        with suppress(ApiError):  # the PUT below reports the error
             version = session.get(path)["metadata"]["resourceVersion"]
             wanted = wanted | {"metadata": wanted["metadata"] | {"resourceVersion": version}}
-        except ApiError:  # the request below says what is wrong
-            pass
     replaced: Object = session.ask("PUT", path, params, wanted)
     return replaced
 
@@ -85,10 +85,9 @@ def _recreate(session: Session, items: list[Item]) -> None:
     errors.clear()
     for item in items:
         wanted = with_saved_config(item.object, flags)
-        meta = {name: value for name, value in wanted["metadata"].items() if name != "resourceVersion"}
         path = item.place.served.resource.path(item.place.namespace)
         try:
-            show(session.ask("POST", path, params, wanted | {"metadata": meta}))
+            show(session.ask("POST", path, params, without_metadata(wanted, "resourceVersion")))
         except ApiError as error:
             errors.append(error)
     raise_all(errors)

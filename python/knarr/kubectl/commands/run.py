@@ -13,8 +13,10 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import (
     OVERRIDES,
     apply_overrides,
+    env_variable,
     metadata,
     new_object,
+    non_empty,
     parse_labels,
     send,
     typed_printer,
@@ -98,14 +100,13 @@ def _build_pod(session: Session, line: Line) -> Object:
     if flags.env:
         container["env"] = [_parse_env_variable(text) for text in flags.env]
     container["resources"] = {}
-    if flags.image_pull_policy:
-        container["imagePullPolicy"] = flags.image_pull_policy
-    if flags.privileged:
-        container["securityContext"] = {"privileged": True}
-    if flags.stdin:
-        container |= {"stdin": True} | ({} if flags.leave_stdin_open else {"stdinOnce": True})
-    if flags.tty:
-        container["tty"] = True
+    container |= non_empty(
+        imagePullPolicy=flags.image_pull_policy,
+        securityContext={"privileged": True} if flags.privileged else None,
+        stdin=flags.stdin,
+        stdinOnce=flags.stdin and not flags.leave_stdin_open,
+        tty=flags.tty,
+    )
     spec = {"containers": [container], "restartPolicy": flags.restart or "Always", "dnsPolicy": "ClusterFirst"}
     meta = metadata(name, labels=_labels(flags, name), annotations=_annotations(flags))
     return new_object(session, PODS, meta, spec=spec, status={})
@@ -139,7 +140,7 @@ def _parse_env_variable(text: str) -> Object:
     name, equals, value = text.partition("=")
     if not equals or variable(name):
         raise CommandError(f"invalid env: {text}")
-    return {"name": name} | ({"value": value} if value else {})
+    return env_variable(name, value)
 
 
 COMMAND = Command(

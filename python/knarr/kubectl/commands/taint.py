@@ -9,7 +9,7 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import typed_printer
+from knarr.kubectl.generators.objects import non_empty, typed_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
 from knarr.kubectl.resource.mutation import VALIDATE, field_manager, write_params
@@ -119,7 +119,7 @@ def _parse_taint(text: str) -> Object:
         raise CommandError(f"invalid taint spec: {text}")
     if wrong := (label_value(value) if equals else []) or qualified_name(key):
         raise CommandError(f"invalid taint spec: {text}, {'; '.join(wrong)}")
-    return {"key": key} | ({"value": value} if value else {}) | ({"effect": effect} if effect else {})
+    return {"key": key} | non_empty(value=value, effect=effect)
 
 
 def apply_taints(

@@ -26,13 +26,11 @@ from knarr.kubectl.resource.builder import (
     Item,
     documents,
     fetch,
-    find,
+    find_places,
 )
-from knarr.kubectl.resource.watch import states, until_gone
+from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, states, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
-_WEEK: Final = 7 * 24 * 3600.0
-_SINGLE_CHECK_SECONDS: Final = 0.001
 _POLL: Final = 0.5  # seconds between checks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 
@@ -44,18 +42,18 @@ def _wait(session: Session, line: Line) -> None:
     test = None if word in ("create", "delete") else condition(flags.for_)
     if flags.local:
         return _check_files(session, line, test, show)
-    end = time.monotonic() + (_WEEK if flags.timeout < 0 else flags.timeout)
+    end = time.monotonic() + (FOREVER_SECONDS if flags.timeout < 0 else flags.timeout)
     if word == "create":
         _until_created(session, line, end)
     errors: list[Exception] = []
     count = 0
-    for target in find(session, line):
-        place = target.place if isinstance(target, Item) else target
+    for place in find_places(session, line):
         try:
             for item in fetch(session, place, flags):
                 count += 1
                 if word == "delete":
-                    _until_gone(session, item, end)
+                    if not until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
+                        raise _timeout_error(session, item.place)
                     show(item.object)
                 else:
                     show(item.object if test is None else _wait_for(session, item, test, end))
@@ -99,8 +97,7 @@ def condition(text: str) -> Test:
 def _until_created(session: Session, line: Line, end: float) -> None:
     while True:
         try:
-            places = (target.place if isinstance(target, Item) else target for target in find(session, line))
-            if any([bool(fetch(session, place, line.flags)) for place in places]):
+            if any([bool(fetch(session, place, line.flags)) for place in find_places(session, line)]):
                 return
         except NotFound:
             pass
@@ -111,21 +108,12 @@ def _until_created(session: Session, line: Line, end: float) -> None:
 
 def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
     """The object as soon as it passes the test. Raises NotFound, CommandError."""
-    for found in states(session, item.place, _seconds_left(end)):
+    for found in states(session, item.place, seconds_left(end)):
         if found is None:
             found = session.get(item.place.path())  # raises NotFound, unless the object was recreated
         if test(found):
             return found
     raise _timeout_error(session, item.place)
-
-
-def _until_gone(session: Session, item: Item, end: float) -> None:
-    if not until_gone(session, item.place, item.object["metadata"]["uid"], _seconds_left(end)):
-        raise _timeout_error(session, item.place)
-
-
-def _seconds_left(end: float) -> float:
-    return max(end - time.monotonic(), _SINGLE_CHECK_SECONDS)
 
 
 def _timeout_error(session: Session, place: Place) -> CommandError:

@@ -8,6 +8,7 @@ Source: client-go `tools/clientcmd/config.go` and `loader.go`.
 
 from __future__ import annotations
 
+import base64
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -29,7 +30,7 @@ _REQUIRED_FIELDS: Final[dict[str, Object]] = {
 }
 _EXEC: Final[Object] = {"command": "", "args": None, "env": None, "provideClusterInfo": False}
 #: Fields with names of files, which are written relative to the kubeconfig.
-_PATHS: Final = {
+PATH_FIELDS: Final = {
     "clusters": ("certificate-authority",),
     "contexts": (),
     "users": ("client-certificate", "client-key"),
@@ -74,7 +75,7 @@ class Kubeconfigs:
         file = self._origins.get((section, name), self.default)
         if relative:
             folder = file.parent.absolute()
-            named = {key: content[key] for key in _PATHS[section] if content.get(key)}
+            named = {key: content[key] for key in PATH_FIELDS[section] if content.get(key)}
             content = content | {
                 key: _relative_path(os.path.normpath(folder / path), folder) for key, path in named.items()
             }
@@ -164,6 +165,17 @@ def _relative_path(path: str, folder: Path) -> str:
 
 
 # ---- commands that are the same for clusters, contexts and users ----
+
+
+def check_embeddable(field: str, file: str) -> None:
+    if not Path(file).exists():
+        raise CommandError(f"could not stat {field} file {file}: stat {file}: no such file or directory")
+
+
+def certificate_fields(field: str, file: str, *, embed: bool) -> Object:
+    """The fields for a certificate or key. Either its path or its content is set, and the other is cleared."""
+    data = base64.b64encode(Path(file).read_bytes()).decode() if embed else ""
+    return {field: "" if data else str(Path(file).absolute()), f"{field}-data": data}
 
 
 def delete_entry(section: str) -> Callable[[Session, Line], None]:

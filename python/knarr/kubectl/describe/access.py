@@ -9,7 +9,7 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header, write_labels
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import duration, format_labels, format_local_time
 from knarr.kubectl.errors import CommandError
@@ -20,8 +20,7 @@ _ACCOUNT = "kubernetes.io/service-account"
 
 @describes("", "ServiceAccount")
 def describe_service_account(subject: Subject, text: Text) -> None:
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     pulling = [each["name"] for each in subject.item.get("imagePullSecrets") or []]
     mountable = [each["name"] for each in subject.item.get("secrets") or []]
     tokens: list[str] = []
@@ -125,8 +124,7 @@ def describe_signing_request(subject: Subject, text: Text) -> None:
     text.field("Annotations", format_labels(subject.meta.get("annotations")))
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     text.field("Requesting User", spec.get("username", ""))
-    if spec.get("signerName"):
-        text.field("Signer", spec["signerName"])
+    text.optional("Signer", spec.get("signerName"))
     if "expirationSeconds" in spec:
         text.field("Requested Duration", duration(spec["expirationSeconds"]))
     text.field("Status", _format_csr_status(subject.status))

@@ -90,25 +90,20 @@ def _describe_state(text: Text, title: str, state: Object) -> None:
     elif "terminated" in state:
         ended = state["terminated"]
         text.field(title, "Terminated")
-        if ended.get("reason"):
-            inside.field("Reason", ended["reason"])
-        if ended.get("message"):
-            inside.field("Message", ended["message"])
+        inside.optional("Reason", ended.get("reason"))
+        inside.optional("Message", ended.get("message"))
         inside.field("Exit Code", ended.get("exitCode", 0))
-        if ended.get("signal"):
-            inside.field("Signal", ended["signal"])
+        inside.optional("Signal", ended.get("signal"))
         inside.field("Started", format_local_time(ended.get("startedAt")))
         inside.field("Finished", format_local_time(ended.get("finishedAt")))
     else:
         text.field(title, "Waiting")
-        if (state.get("waiting") or {}).get("reason"):
-            inside.field("Reason", state["waiting"]["reason"])
+        inside.optional("Reason", (state.get("waiting") or {}).get("reason"))
 
 
-def describe_resources(text: Text, wanted: Object) -> None:
-    for title in ("Limits", "Requests"):
-        amounts = wanted.get(title.lower())
-        if amounts:
+def describe_resources(text: Text, resources: Object, titles: Sequence[str] = ("Limits", "Requests")) -> None:
+    for title in titles:
+        if amounts := resources.get(title.lower()):
             inside = text.section(title)
             for name in sorted(amounts):
                 inside.field(name, amounts[name])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header
 from knarr.kubectl.describe.text import Text
 
 _SHOWN_ABOVE: Final = ("managedFields", "name", "namespace", "labels", "annotations")
@@ -14,8 +14,7 @@ _WORDS: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|-+")
 
 
 def generic(subject: Subject, text: Text) -> None:
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     meta = {key: value for key, value in subject.meta.items() if key not in _SHOWN_ABOVE}
     _describe_fields(text, subject.item | {"metadata": meta})
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from knarr.client.errors import ApiError
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header, write_labels, write_names, write_reference
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import (
     annotation_lines,
@@ -30,17 +30,16 @@ _ENDPOINTS_SHOWN = 3
 @describes("", "Service")
 def describe_service(subject: Subject, text: Text) -> None:
     spec = subject.spec
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     text.field("Selector", format_labels(spec.get("selector")))
     text.field("Type", spec.get("type", ""))
-    if spec.get("ipFamilyPolicy"):
-        text.field("IP Family Policy", spec["ipFamilyPolicy"])
+    text.optional("IP Family Policy", spec.get("ipFamilyPolicy"))
     text.field("IP Families", join_values(spec.get("ipFamilies"), ",") or "<none>")
     text.field("IP", spec.get("clusterIP", ""))
     text.field("IPs", join_values(spec.get("clusterIPs"), ",") or "<none>")
-    _write_optional_fields(text, spec, {"External IPs": "externalIPs", "Desired LoadBalancer IP": "loadBalancerIP"})
-    _write_optional_fields(text, spec, {"External Name": "externalName"})
+    text.optional("External IPs", join_values(spec.get("externalIPs"), ","))
+    text.optional("Desired LoadBalancer IP", spec.get("loadBalancerIP"))
+    text.optional("External Name", spec.get("externalName"))
     balanced = (subject.status.get("loadBalancer") or {}).get("ingress")
     if balanced:
         text.field("LoadBalancer Ingress", join_values([_balancer_address(each) for each in balanced]))
@@ -56,22 +55,11 @@ def describe_service(subject: Subject, text: Text) -> None:
             text.row("NodePort:", name, f"{port['nodePort']}/{protocol}")
         text.field("Endpoints", _format_endpoints(slices, port.get("name", "")))
     text.field("Session Affinity", spec.get("sessionAffinity", ""))
-    policies = {
-        "External Traffic Policy": "externalTrafficPolicy",
-        "Internal Traffic Policy": "internalTrafficPolicy",
-        "HealthCheck NodePort": "healthCheckNodePort",
-        "LoadBalancer Source Ranges": "loadBalancerSourceRanges",
-        "Traffic Distribution": "trafficDistribution",
-    }
-    _write_optional_fields(text, spec, policies)
-
-
-def _write_optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
-    """Write those of the fields that are set."""
-    for title, field in fields.items():
-        value = spec.get(field)
-        if value:
-            text.field(title, join_values(value, ",") if isinstance(value, list) else value)
+    text.optional("External Traffic Policy", spec.get("externalTrafficPolicy"))
+    text.optional("Internal Traffic Policy", spec.get("internalTrafficPolicy"))
+    text.optional("HealthCheck NodePort", spec.get("healthCheckNodePort"))
+    text.optional("LoadBalancer Source Ranges", join_values(spec.get("loadBalancerSourceRanges"), ","))
+    text.optional("Traffic Distribution", spec.get("trafficDistribution"))
 
 
 def _balancer_address(ingress: Object) -> str:
@@ -111,8 +99,7 @@ def _bracket_ipv6(address: str) -> str:
 
 @describes("", "Endpoints")
 def describe_endpoints(subject: Subject, text: Text) -> None:
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     inside = text.section("Subsets")
     for subset in subject.item.get("subsets") or []:
         for title, field in (("Addresses", "addresses"), ("NotReadyAddresses", "notReadyAddresses")):
@@ -130,8 +117,7 @@ def _describe_ports(text: Text, found: Sequence[Object]) -> None:
 @describes("discovery.k8s.io", "EndpointSlice")
 def describe_endpoint_slice(subject: Subject, text: Text) -> None:
     item = subject.item
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     text.field("AddressType", item["addressType"])
     if item.get("ports"):
         _describe_ports(text.section("Ports"), item["ports"])
@@ -210,13 +196,7 @@ def describe_ingress_class(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     write_labels(subject, text)
     text.field("Controller", subject.spec.get("controller", ""))
-    parameters = subject.spec.get("parameters")
-    if parameters:
-        inside = text.section("Parameters")
-        if parameters.get("apiGroup") is not None:
-            inside.field("APIGroup", parameters["apiGroup"])
-        inside.field("Kind", parameters["kind"])
-        inside.field("Name", parameters["name"])
+    write_reference(text, "Parameters", subject.spec.get("parameters"))
 
 
 # ---- addresses ----
@@ -234,16 +214,10 @@ def describe_service_cidr(subject: Subject, text: Text) -> None:
 
 def describe_conditions(text: Text, found: Sequence[Object]) -> None:
     """Write the conditions with their transition times."""
-    rows = (
-        (
-            each["type"],
-            each["status"],
-            format_local_time(each.get("lastTransitionTime")),
-            each.get("reason", ""),
-            each.get("message", ""),
-        )
-        for each in found
-    )
+    rows = []
+    for each in found:
+        since = format_local_time(each.get("lastTransitionTime"))
+        rows.append((each["type"], each["status"], since, each.get("reason", ""), each.get("message", "")))
     text.section("Conditions").table(("Type", "Status", "LastTransitionTime", "Reason", "Message"), rows)
 
 

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from knarr.client.errors import ApiError, Forbidden
 from knarr.codec import Quantity
 from knarr.kubectl.describe.amounts import ZERO, Amounts, pod_limits, pod_requests, sum_amounts
+from knarr.kubectl.describe.containers import describe_resources
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, events, events_about
+from knarr.kubectl.describe.subject import Subject, events, events_about, write_labels, write_probed_conditions
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, join_values, label_lines
+from knarr.kubectl.describe.values import age, field_name, format_local_time, join_values
 from knarr.kubectl.session import Object
 
 _ROLE = "node-role.kubernetes.io/"
@@ -42,32 +43,23 @@ def describe_node(subject: Subject, text: Text) -> None:
     meta, spec, status = subject.meta, subject.spec, subject.status
     text.field("Name", subject.name)
     text.field("Roles", join_values(sorted(_roles(meta.get("labels") or {})), ",") or "<none>")
-    text.field("Labels", *label_lines(meta.get("labels")))
-    text.field("Annotations", *annotation_lines(meta.get("annotations")))
+    write_labels(subject, text)
     text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     taints = sorted(spec.get("taints") or [], key=lambda taint: f"{taint['effect']},{taint['key']}")
     text.field("Taints", *map(_format_taint, taints))
     text.field("Unschedulable", spec.get("unschedulable", False))
     _describe_lease(subject, text)
-    _describe_conditions(text, status.get("conditions") or ())
+    write_probed_conditions(subject, text, "LastHeartbeatTime")
     addresses = text.section("Addresses")
     for each in status.get("addresses") or []:
         addresses.field(each["type"], each["address"])
-    for title in ("Capacity", "Allocatable"):
-        found = status.get(title.lower())
-        if found:
-            inside = text.section(title)
-            for name in sorted(found):
-                inside.field(name, found[name])
+    describe_resources(text, status, ("Capacity", "Allocatable"))
     system = text.section("System Info")
     for title, field in _SYSTEM.items():
         system.field(title, (status.get("nodeInfo") or {}).get(field, ""))
-    if spec.get("podCIDR"):
-        text.field("PodCIDR", spec["podCIDR"])
-    if spec.get("podCIDRs"):
-        text.field("PodCIDRs", join_values(spec["podCIDRs"], ","))
-    if spec.get("providerID"):
-        text.field("ProviderID", spec["providerID"])
+    text.optional("PodCIDR", spec.get("podCIDR"))
+    text.optional("PodCIDRs", join_values(spec.get("podCIDRs"), ","))
+    text.optional("ProviderID", spec.get("providerID"))
     running = f"spec.nodeName={subject.name},status.phase!=Succeeded,status.phase!=Failed"
     try:
         pods = subject.search("pods", fieldSelector=running)
@@ -98,20 +90,8 @@ def _describe_lease(subject: Subject, text: Text) -> None:
     inside = text.section("Lease")
     inside.field("HolderIdentity", lease.get("holderIdentity", "<unset>"))
     for title in ("AcquireTime", "RenewTime"):
-        time = lease.get(title[:1].lower() + title[1:])
+        time = lease.get(field_name(title))
         inside.field(title, format_local_time(time) if time else "<unset>")
-
-
-def _describe_conditions(text: Text, found: Sequence[Object]) -> None:
-    if not found:
-        return
-    inside = text.section("Conditions")
-    inside.row("Type", "Status", "LastHeartbeatTime", "LastTransitionTime", "Reason", "Message")
-    inside.row("----", "------", "-----------------", "------------------", "------", "-------")
-    for each in found:
-        times = [format_local_time(each.get(name)) + " " for name in ("lastHeartbeatTime", "lastTransitionTime")]
-        about = (f"{each.get('reason', '')} ", each.get("message", ""))
-        inside.row(f"{each['type']} ", f"{each['status']} ", *times, *about)
 
 
 # ---- resources ----

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import ApiError
+from knarr.kits.objects import find_controller
 from knarr.kubectl.describe.containers import describe_containers, describe_resources, describe_seccomp
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, events_about, write_events
+from knarr.kubectl.describe.subject import Subject, events_about, write_events, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, label_lines
 from knarr.kubectl.describe.volumes import describe_volumes
@@ -27,23 +28,16 @@ def _pod_events(subject: Subject) -> list[Object]:
 @describes("", "Pod", events=_pod_events)
 def describe_pod(subject: Subject, text: Text) -> None:
     item, meta, spec, status = subject.item, subject.meta, subject.spec, subject.status
-    text.field("Name", meta["name"])
-    text.field("Namespace", meta["namespace"])
+    write_names(subject, text)
     if "priority" in spec:
         text.field("Priority", spec["priority"])
-    named = {
-        "Priority Class Name": "priorityClassName",
-        "Runtime Class Name": "runtimeClassName",
-        "Service Account": "serviceAccountName",
-    }
-    for title, field in named.items():
-        if spec.get(field):
-            text.field(title, spec[field])
+    text.optional("Priority Class Name", spec.get("priorityClassName"))
+    text.optional("Runtime Class Name", spec.get("runtimeClassName"))
+    text.optional("Service Account", spec.get("serviceAccountName"))
     text.field("Node", f"{spec['nodeName']}/{status.get('hostIP', '')}" if spec.get("nodeName") else "<none>")
     if status.get("startTime"):
         text.field("Start Time", format_local_time(status["startTime"]))
-    text.field("Labels", *label_lines(meta.get("labels")))
-    text.field("Annotations", *annotation_lines(meta.get("annotations")))
+    write_labels(subject, text)
     _describe_phase(subject, text)
     describe_seccomp(text, text, spec)
     text.field("IP", status.get("podIP", ""))
@@ -54,8 +48,7 @@ def describe_pod(subject: Subject, text: Text) -> None:
     else:
         text.field("IPs")
     write_controlled_by(text, meta)
-    if status.get("nominatedNodeName"):
-        text.field("NominatedNodeName", status["nominatedNodeName"])
+    text.optional("NominatedNodeName", status.get("nominatedNodeName"))
     if spec.get("resources"):
         describe_resources(text.section("Resources"), spec["resources"])
     if spec.get("initContainers"):
@@ -97,9 +90,8 @@ def _describe_phase(subject: Subject, text: Text) -> None:
         text.field("Termination Grace Period", f"{meta.get('deletionGracePeriodSeconds', 0)}s")
     else:
         text.field("Status", phase)
-    for name in ("reason", "message"):
-        if status.get(name):
-            text.field(name.capitalize(), status[name])
+    text.optional("Reason", status.get("reason"))
+    text.optional("Message", status.get("message"))
 
 
 def _describe_conditions(text: Text, title: str, found: dict[str, str]) -> None:
@@ -112,14 +104,8 @@ def _describe_conditions(text: Text, title: str, found: dict[str, str]) -> None:
 
 def write_controlled_by(text: Text, meta: Object) -> None:
     """The object that manages this one, if any."""
-    owner = controller(meta)
-    if owner:
+    if owner := find_controller(meta.get("ownerReferences")):
         text.field("Controlled By", f"{owner['kind']}/{owner['name']}")
-
-
-def controller(meta: Object) -> Object | None:
-    """The owner reference of the controller."""
-    return next((owner for owner in meta.get("ownerReferences") or [] if owner.get("controller")), None)
 
 
 def _describe_placement(text: Text, spec: Object) -> None:
@@ -156,25 +142,19 @@ def describe_pod_template(text: Text, found: Object) -> None:
     inside.field("Labels", *label_lines(meta.get("labels")))
     if meta.get("annotations"):
         inside.field("Annotations", *annotation_lines(meta["annotations"]))
-    if spec.get("serviceAccountName"):
-        inside.field("Service Account", spec["serviceAccountName"])
+    inside.optional("Service Account", spec.get("serviceAccountName"))
     if spec.get("initContainers"):
         describe_containers(inside, "Init Containers", spec["initContainers"])
     describe_containers(inside, "Containers", spec["containers"])
     describe_volumes(inside, spec.get("volumes") or (), step=1)
     _describe_topology_spread(inside, spec)
-    if spec.get("priorityClassName"):
-        inside.field("Priority Class Name", spec["priorityClassName"])
+    inside.optional("Priority Class Name", spec.get("priorityClassName"))
     _describe_placement(inside, spec)
 
 
 def phase_counts(subject: Subject, labels: str) -> str:
     """How many of the pods that a workload controls are in each phase. labels: selects them. Raises ApiError."""
     pods = subject.search("pods", labelSelector=labels)
-    phases = [
-        (pod.get("status") or {}).get("phase")
-        for pod in pods
-        if (controller(pod["metadata"]) or {}).get("uid") == subject.meta["uid"]
-    ]
+    phases = [(pod.get("status") or {}).get("phase") for pod in pods if subject.controls(pod)]
     names = {"Running": "Running", "Waiting": "Pending", "Succeeded": "Succeeded", "Failed": "Failed"}
     return " / ".join(f"{phases.count(phase)} {name}" for name, phase in names.items())

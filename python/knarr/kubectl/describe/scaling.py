@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_header
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, format_local_time, label_lines
+from knarr.kubectl.describe.values import field_name, format_local_time
 from knarr.kubectl.session import Object
 
 
 @describes("autoscaling", "HorizontalPodAutoscaler", versions=("v2",))
 def describe_autoscaler(subject: Subject, text: Text) -> None:
     meta, spec, status = subject.meta, subject.spec, subject.status
-    text.field("Name", meta["name"])
-    text.field("Namespace", meta["namespace"])
-    text.field("Labels", *label_lines(meta.get("labels")))
-    text.field("Annotations", *annotation_lines(meta.get("annotations")))
+    write_header(subject, text)
     text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     scaled = spec["scaleTargetRef"]
     text.field("Reference", f"{scaled['kind']}/{scaled['name']}")
@@ -43,7 +40,7 @@ def describe_autoscaler(subject: Subject, text: Text) -> None:
 def _describe_metric(text: Text, metric: Object, measured: Object) -> None:
     """Describe one metric. measured: the entry of the status for the same metric, or {}."""
     kind = metric["type"]
-    field = kind[:1].lower() + kind[1:]
+    field = field_name(kind)
     if field not in metric:
         return text.row(f"<unknown metric type {quoted(kind)}>")
     wanted, target = metric[field], metric[field]["target"]

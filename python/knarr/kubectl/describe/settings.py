@@ -5,21 +5,16 @@ from __future__ import annotations
 from binascii import a2b_base64
 
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header
 from knarr.kubectl.describe.text import Text
 
 _TOKEN = "kubernetes.io/service-account-token"
 
 
-def _write_header(subject: Subject, text: Text) -> None:
-    write_names(subject, text)
-    write_labels(subject, text)
-    text.row()
-
-
 @describes("", "ConfigMap")
 def describe_config_map(subject: Subject, text: Text) -> None:
-    _write_header(subject, text)
+    write_header(subject, text)
+    text.row()
     text.row("Data")
     text.row("====")
     for name, value in sorted((subject.item.get("data") or {}).items()):
@@ -39,7 +34,8 @@ def describe_config_map(subject: Subject, text: Text) -> None:
 def describe_secret(subject: Subject, text: Text) -> None:
     """Describe a Secret. Only a ServiceAccount token's value is shown, because users rely on reading it here."""
     kind = subject.item.get("type", "")
-    _write_header(subject, text)
+    write_header(subject, text)
+    text.row()
     text.field("Type", kind)
     text.row()
     text.row("Data")

@@ -3,16 +3,9 @@
 from __future__ import annotations
 
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels
+from knarr.kubectl.describe.subject import Subject, write_labels, write_probed_conditions
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import (
-    annotation_lines,
-    format_bool,
-    format_labels,
-    format_local_time,
-    join_values,
-    label_lines,
-)
+from knarr.kubectl.describe.values import field_name, format_bool, format_labels, format_local_time, join_values
 from knarr.kubectl.describe.volumes import (
     describe_volume_source,
     format_access_modes,
@@ -29,8 +22,7 @@ _DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.ku
 def describe_persistent_volume(subject: Subject, text: Text) -> None:
     meta, spec = subject.meta, subject.spec
     text.field("Name", subject.name)
-    text.field("Labels", *label_lines(meta.get("labels")))
-    text.field("Annotations", *annotation_lines(meta.get("annotations")))
+    write_labels(subject, text)
     text.field("Finalizers", meta.get("finalizers") or [])
     text.field("StorageClass", storage_class(subject.item))
     text.field("Status", format_phase(subject.item))
@@ -38,8 +30,7 @@ def describe_persistent_volume(subject: Subject, text: Text) -> None:
     text.field("Claim", f"{bound.get('namespace', '')}/{bound.get('name', '')}" if bound else "")
     text.field("Reclaim Policy", spec.get("persistentVolumeReclaimPolicy", ""))
     text.field("Access Modes", format_access_modes(spec.get("accessModes")))
-    if spec.get("volumeMode"):
-        text.field("VolumeMode", spec["volumeMode"])
+    text.optional("VolumeMode", spec.get("volumeMode"))
     text.field("Capacity", (spec.get("capacity") or {}).get("storage", "0"))
     _describe_node_affinity(text, spec)
     text.field("Message", subject.status.get("message", ""))
@@ -68,15 +59,7 @@ def _describe_node_affinity(text: Text, spec: Object) -> None:
 def describe_volume_claim(subject: Subject, text: Text) -> None:
     write_claim_fields(text, subject.item)
     text.field("Used By", *sorted(_pods_using_claim(subject)))
-    if subject.status.get("conditions"):
-        head = ("Type", "Status", "LastProbeTime", "LastTransitionTime", "Reason", "Message")
-        inside = text.section("Conditions")
-        inside.row(*head)
-        inside.row("----", "------", "-----------------", "------------------", "------", "-------")
-        for each in subject.status["conditions"]:
-            times = [format_local_time(each.get(name)) + " " for name in ("lastProbeTime", "lastTransitionTime")]
-            about = (f"{each.get('reason', '')} ", each.get("message", ""))
-            inside.row(f"{each['type']} ", f"{each['status']} ", *times, *about)
+    write_probed_conditions(subject, text, "LastProbeTime")
 
 
 def _pods_using_claim(subject: Subject) -> list[str]:
@@ -109,8 +92,7 @@ def describe_storage_class(subject: Subject, text: Text) -> None:
     else:
         text.field("MountOptions")
     for title in ("ReclaimPolicy", "VolumeBindingMode"):
-        field = title[:1].lower() + title[1:]
-        if field in item:
+        if (field := field_name(title)) in item:
             text.field(title, item[field])
     if item.get("allowedTopologies"):
         text.field("AllowedTopologies", "")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from knarr.client.errors import ApiError
+from knarr.kits.objects import find_controller
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, label_lines
+from knarr.kubectl.describe.values import annotation_lines, event_age, field_name, format_local_time, label_lines
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object, Session
 
@@ -43,6 +43,10 @@ class Subject:
     def namespace(self) -> str:
         """The namespace, or "" for a cluster-scoped object."""
         return self.meta.get("namespace") or ""
+
+    def controls(self, item: Object) -> bool:
+        controller = find_controller(item["metadata"].get("ownerReferences"))
+        return controller is not None and controller["uid"] == self.meta["uid"]
 
     def search(self, plural: str, api: str = "/api/v1", **query: str) -> list[Object]:
         """Objects of the same namespace. query: labelSelector, fieldSelector. Raises ApiError."""
@@ -85,6 +89,33 @@ def write_labels(subject: Subject, text: Text) -> None:
     text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 
+def write_header(subject: Subject, text: Text) -> None:
+    write_names(subject, text)
+    write_labels(subject, text)
+
+
+def write_reference(text: Text, title: str, reference: Object | None) -> None:
+    if reference:
+        inside = text.section(title)
+        if reference.get("apiGroup") is not None:
+            inside.field("APIGroup", reference["apiGroup"])
+        inside.field("Kind", reference["kind"])
+        inside.field("Name", reference["name"])
+
+
+def write_probed_conditions(subject: Subject, text: Text, probe_title: str) -> None:
+    """Write conditions that also record the time of their last check, such as `LastHeartbeatTime`."""
+    if not subject.status.get("conditions"):
+        return
+    inside = text.section("Conditions")
+    inside.row("Type", "Status", probe_title, "LastTransitionTime", "Reason", "Message")
+    inside.row("----", "------", "-----------------", "------------------", "------", "-------")
+    for each in subject.status["conditions"]:
+        times = [format_local_time(each.get(name)) for name in (field_name(probe_title), "lastTransitionTime")]
+        cells = (each["type"], each["status"], *times, each.get("reason", ""))
+        inside.row(*(f"{cell} " for cell in cells), each.get("message", ""))
+
+
 def write_events(text: Text, found: Sequence[Object]) -> None:
     if not found:
         text.field("Events")
@@ -96,15 +127,4 @@ def write_events(text: Text, found: Sequence[Object]) -> None:
     for event in pdqsorted(found, lambda a, b: (a.get("lastTimestamp") or "") < (b.get("lastTimestamp") or "")):
         source = (event.get("source") or {}).get("component") or event.get("reportingComponent", "")
         message = event.get("message", "").strip()
-        inside.row(event.get("type", ""), event.get("reason", ""), _event_age(event), source, message)
-
-
-def _event_age(event: Object) -> str:
-    """`5s`, or `5s (x3 over 2m)` for an event that happened several times."""
-    first = age(event.get("eventTime") or event.get("firstTimestamp"))
-    series: dict[str, Any] | None = event.get("series")
-    if series:
-        return f"{age(series.get('lastObservedTime'))} (x{series.get('count', 0)} over {first})"
-    if event.get("count", 0) > 1:
-        return f"{age(event.get('lastTimestamp'))} (x{event['count']} over {first})"
-    return first
+        inside.row(event.get("type", ""), event.get("reason", ""), event_age(event), source, message)

@@ -32,6 +32,11 @@ class Text:
         for value in more:
             self.row("", value)
 
+    def optional(self, name: str, value: Any) -> None:
+        """Write a field, unless its value is missing or empty."""
+        if value:
+            self.field(name, value)
+
     def section(self, title: str) -> Text:
         """Write `Title:`, and return an indented Text for the section's body."""
         self.row(f"{title}:")

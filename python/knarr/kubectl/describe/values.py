@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from knarr.kits.objects import Object
 from knarr.kits.text.human_time import duration as duration
 from knarr.kits.text.timestamps import parse_time
 
@@ -19,6 +20,11 @@ _ANNOTATION_WIDTH: Final = 140
 def format_bool(value: bool | None) -> str:
     """Format as `True`, `False` or `<unset>`."""
     return "<unset>" if value is None else str(value)
+
+
+def field_name(title: str) -> str:
+    """Convert a title to the name of its field: `Storage Pool` becomes `storagePool`."""
+    return title[:1].lower() + title[1:].replace(" ", "")
 
 
 # ---- times ----
@@ -36,6 +42,17 @@ def format_local_time(time: str | None) -> str:
 def age(time: str | None) -> str:
     """The time that has passed since a timestamp."""
     return duration((datetime.now(UTC) - parse_timestamp(time)).total_seconds()) if time else "<unknown>"
+
+
+def event_age(event: Object) -> str:
+    """`5s`, or `5s (x3 over 2m)` for an event that happened several times."""
+    first = age(event.get("eventTime") or event.get("firstTimestamp"))
+    series = event.get("series")
+    if series:
+        return f"{age(series.get('lastObservedTime'))} (x{series.get('count', 0)} over {first})"
+    if (event.get("count") or 0) > 1:
+        return f"{age(event.get('lastTimestamp'))} (x{event['count']} over {first})"
+    return first
 
 
 # ---- labels ----

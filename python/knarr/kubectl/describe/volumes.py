@@ -6,174 +6,119 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from knarr.codec import Quantity
+from knarr.kubectl.describe.subject import write_reference
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, join_values, label_lines, shorten
+from knarr.kubectl.describe.values import age, annotation_lines, field_name, join_values, label_lines, shorten
 from knarr.kubectl.session import Object
 
-_NFS: Final = {"Server": "server", "Path": "path", "ReadOnly": "readOnly"}
-_CEPH: Final = {
+#: The fields whose names do not follow from their titles.
+_FIELD_NAMES: Final = {
     "CephMonitors": "monitors",
-    "RBDImage": "image",
+    "DiscoveryCHAPAuth": "chapAuthDiscovery",
+    "EndpointsName": "endpoints",
     "FSType": "fsType",
+    "HostPathType": "type",
+    "IQN": "iqn",
+    "ISCSIInterface": "iscsiInterface",
+    "PDName": "pdName",
+    "RBDImage": "image",
     "RBDPool": "pool",
     "RadosUser": "user",
-    "Keyring": "keyring",
-    "SecretRef": "secretRef",
-    "ReadOnly": "readOnly",
+    "SessionCHAPAuth": "chapAuthSession",
 }
 
-#: What each type of volume is, and the fields that are shown, by their titles.
-_TYPES: Final[dict[str, tuple[str, dict[str, str]]]] = {
-    "hostPath": ("HostPath (bare host directory volume)", {"Path": "path", "HostPathType": "type"}),
+_SCALE_IO: Final = ("Gateway", "System", "Protection Domain", "Storage Pool", "Storage Mode", "VolumeName")
+#: The description of each type of volume, and the titles of the fields to show.
+_TYPES: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
+    "hostPath": ("HostPath (bare host directory volume)", ("Path", "HostPathType")),
     "gcePersistentDisk": (
         "GCEPersistentDisk (a Persistent Disk resource in Google Compute Engine)",
-        {"PDName": "pdName", "FSType": "fsType", "Partition": "partition", "ReadOnly": "readOnly"},
+        ("PDName", "FSType", "Partition", "ReadOnly"),
     ),
     "awsElasticBlockStore": (
         "AWSElasticBlockStore (a Persistent Disk resource in AWS)",
-        {"VolumeID": "volumeID", "FSType": "fsType", "Partition": "partition", "ReadOnly": "readOnly"},
+        ("VolumeID", "FSType", "Partition", "ReadOnly"),
     ),
-    "gitRepo": (
-        "GitRepo (a volume that is pulled from git when the pod is created)",
-        {"Repository": "repository", "Revision": "revision"},
-    ),
-    "secret": ("Secret (a volume populated by a Secret)", {"SecretName": "secretName", "Optional": "optional"}),
-    "configMap": ("ConfigMap (a volume populated by a ConfigMap)", {"Name": "name", "Optional": "optional"}),
-    "nfs": ("NFS (an NFS mount that lasts the lifetime of a pod)", _NFS),
+    "gitRepo": ("GitRepo (a volume that is pulled from git when the pod is created)", ("Repository", "Revision")),
+    "secret": ("Secret (a volume populated by a Secret)", ("SecretName", "Optional")),
+    "configMap": ("ConfigMap (a volume populated by a ConfigMap)", ("Name", "Optional")),
+    "nfs": ("NFS (an NFS mount that lasts the lifetime of a pod)", ("Server", "Path", "ReadOnly")),
     "iscsi": (
         "ISCSI (an ISCSI Disk resource that is attached to a kubelet's host machine and then exposed to the pod)",
-        {
-            "TargetPortal": "targetPortal",
-            "IQN": "iqn",
-            "Lun": "lun",
-            "ISCSIInterface": "iscsiInterface",
-            "FSType": "fsType",
-            "ReadOnly": "readOnly",
-            "Portals": "portals",
-            "DiscoveryCHAPAuth": "chapAuthDiscovery",
-            "SessionCHAPAuth": "chapAuthSession",
-            "SecretRef": "secretRef",
-            "InitiatorName": "initiatorName",
-        },
+        (
+            "TargetPortal",
+            "IQN",
+            "Lun",
+            "ISCSIInterface",
+            "FSType",
+            "ReadOnly",
+            "Portals",
+            "DiscoveryCHAPAuth",
+            "SessionCHAPAuth",
+            "SecretRef",
+            "InitiatorName",
+        ),
     ),
     "glusterfs": (
         "Glusterfs (a Glusterfs mount on the host that shares a pod's lifetime)",
-        {"EndpointsName": "endpoints", "Path": "path", "ReadOnly": "readOnly"},
+        ("EndpointsName", "Path", "ReadOnly"),
     ),
     "persistentVolumeClaim": (
         "PersistentVolumeClaim (a reference to a PersistentVolumeClaim in the same namespace)",
-        {"ClaimName": "claimName", "ReadOnly": "readOnly"},
+        ("ClaimName", "ReadOnly"),
     ),
-    "rbd": ("RBD (a Rados Block Device mount on the host that shares a pod's lifetime)", _CEPH),
+    "rbd": (
+        "RBD (a Rados Block Device mount on the host that shares a pod's lifetime)",
+        ("CephMonitors", "RBDImage", "FSType", "RBDPool", "RadosUser", "Keyring", "SecretRef", "ReadOnly"),
+    ),
     "quobyte": (
         "Quobyte (a Quobyte mount on the host that shares a pod's lifetime)",
-        {"Registry": "registry", "Volume": "volume", "ReadOnly": "readOnly"},
+        ("Registry", "Volume", "ReadOnly"),
     ),
     "azureDisk": (
         "AzureDisk (an Azure Data Disk mount on the host and bind mount to the pod)",
-        {
-            "DiskName": "diskName",
-            "DiskURI": "diskURI",
-            "Kind": "kind",
-            "FSType": "fsType",
-            "CachingMode": "cachingMode",
-            "ReadOnly": "readOnly",
-        },
+        ("DiskName", "DiskURI", "Kind", "FSType", "CachingMode", "ReadOnly"),
     ),
     "vsphereVolume": (
         "vSphereVolume (a Persistent Disk resource in vSphere)",
-        {"VolumePath": "volumePath", "FSType": "fsType", "StoragePolicyName": "storagePolicyName"},
+        ("VolumePath", "FSType", "StoragePolicyName"),
     ),
-    "cinder": (
-        "Cinder (a Persistent Disk resource in OpenStack)",
-        {"VolumeID": "volumeID", "FSType": "fsType", "ReadOnly": "readOnly", "SecretRef": "secretRef"},
-    ),
+    "cinder": ("Cinder (a Persistent Disk resource in OpenStack)", ("VolumeID", "FSType", "ReadOnly", "SecretRef")),
     "photonPersistentDisk": (
         "PhotonPersistentDisk (a Persistent Disk resource in photon platform)",
-        {"PdID": "pdID", "FSType": "fsType"},
+        ("PdID", "FSType"),
     ),
-    "portworxVolume": ("PortworxVolume (a Portworx Volume resource)", {"VolumeID": "volumeID"}),
+    "portworxVolume": ("PortworxVolume (a Portworx Volume resource)", ("VolumeID",)),
     "scaleIO": (
         "ScaleIO (a persistent volume backed by a block device in ScaleIO)",
-        {
-            "Gateway": "gateway",
-            "System": "system",
-            "Protection Domain": "protectionDomain",
-            "Storage Pool": "storagePool",
-            "Storage Mode": "storageMode",
-            "VolumeName": "volumeName",
-            "FSType": "fsType",
-            "ReadOnly": "readOnly",
-        },
+        (*_SCALE_IO, "FSType", "ReadOnly"),
     ),
     "cephfs": (
         "CephFS (a CephFS mount on the host that shares a pod's lifetime)",
-        {
-            "Monitors": "monitors",
-            "Path": "path",
-            "User": "user",
-            "SecretFile": "secretFile",
-            "SecretRef": "secretRef",
-            "ReadOnly": "readOnly",
-        },
+        ("Monitors", "Path", "User", "SecretFile", "SecretRef", "ReadOnly"),
     ),
     "storageos": (
         "StorageOS (a StorageOS Persistent Disk resource)",
-        {
-            "VolumeName": "volumeName",
-            "VolumeNamespace": "volumeNamespace",
-            "FSType": "fsType",
-            "ReadOnly": "readOnly",
-        },
+        ("VolumeName", "VolumeNamespace", "FSType", "ReadOnly"),
     ),
     "azureFile": (
         "AzureFile (an Azure File Service mount on the host and bind mount to the pod)",
-        {"SecretName": "secretName", "ShareName": "shareName", "ReadOnly": "readOnly"},
+        ("SecretName", "ShareName", "ReadOnly"),
     ),
     "flexVolume": (
         "FlexVolume (a generic volume resource that is provisioned/attached using an exec based plugin)",
-        {
-            "Driver": "driver",
-            "FSType": "fsType",
-            "SecretRef": "secretRef",
-            "ReadOnly": "readOnly",
-            "Options": "options",
-        },
+        ("Driver", "FSType", "SecretRef", "ReadOnly", "Options"),
     ),
-    "flocker": (
-        "Flocker (a Flocker volume mounted by the Flocker agent)",
-        {"DatasetName": "datasetName", "DatasetUUID": "datasetUUID"},
-    ),
-    "local": ("LocalVolume (a persistent volume backed by local storage on a node)", {"Path": "path"}),
-    "image": ("Image (a container image or OCI artifact)", {"Reference": "reference", "PullPolicy": "pullPolicy"}),
+    "flocker": ("Flocker (a Flocker volume mounted by the Flocker agent)", ("DatasetName", "DatasetUUID")),
+    "local": ("LocalVolume (a persistent volume backed by local storage on a node)", ("Path",)),
+    "image": ("Image (a container image or OCI artifact)", ("Reference", "PullPolicy")),
 }
 
 #: The types that have more fields as the source of a PersistentVolume.
 _PERSISTENT: Final = {
-    "glusterfs": {
-        "EndpointsName": "endpoints",
-        "EndpointsNamespace": "endpointsNamespace",
-        "Path": "path",
-        "ReadOnly": "readOnly",
-    },
-    "azureFile": {
-        "SecretName": "secretName",
-        "SecretNamespace": "secretNamespace",
-        "ShareName": "shareName",
-        "ReadOnly": "readOnly",
-    },
-    "scaleIO": {
-        "Gateway": "gateway",
-        "System": "system",
-        "Protection Domain": "protectionDomain",
-        "Storage Pool": "storagePool",
-        "Storage Mode": "storageMode",
-        "VolumeName": "volumeName",
-        "SecretName": "secretName",
-        "SecretNamespace": "secretNamespace",
-        "FSType": "fsType",
-        "ReadOnly": "readOnly",
-    },
+    "glusterfs": ("EndpointsName", "EndpointsNamespace", "Path", "ReadOnly"),
+    "azureFile": ("SecretName", "SecretNamespace", "ShareName", "ReadOnly"),
+    "scaleIO": (*_SCALE_IO, "SecretName", "SecretNamespace", "FSType", "ReadOnly"),
 }
 
 #: What is shown for a missing field, if it is not "".
@@ -213,15 +158,16 @@ def describe_volume_source(text: Text, volume: Object, *, persistent: bool = Fal
     kind = next((kind for kind in _TYPES if kind in volume), None)
     if kind is None:
         return text.row("<unknown>")
-    about, fields = _TYPES[kind]
+    about, titles = _TYPES[kind]
     found = volume[kind] | {"secretRef": _format_secret_reference(volume[kind].get("secretRef"), persistent)}
     if persistent and kind in _PERSISTENT:
-        fields = _PERSISTENT[kind]
+        titles = _PERSISTENT[kind]
         if kind == "scaleIO":
             secret = volume[kind].get("secretRef") or {}
             found |= {"secretName": secret.get("name", ""), "secretNamespace": secret.get("namespace", "")}
     text.field("Type", about)
-    for title, field in fields.items():
+    for title in titles:
+        field = _FIELD_NAMES.get(title) or field_name(title)
         value = found.get(field, _MISSING.get(field, ""))
         text.row(title if title == "ISCSIInterface" else f"{title}:", value)  # kubectl lacks its colon, too
 
@@ -347,15 +293,8 @@ def write_claim_fields(text: Text, found: Object, *, template: bool = False) -> 
     bound = bool(spec.get("volumeName"))
     text.field("Capacity", (status.get("capacity") or {}).get("storage", "0") if bound else "")
     text.field("Access Modes", format_access_modes(status.get("accessModes")) if bound else "")
-    if spec.get("volumeMode"):
-        text.field("VolumeMode", spec["volumeMode"])
-    origin = spec.get("dataSource")
-    if origin:
-        inside = text.section("DataSource")
-        if origin.get("apiGroup") is not None:
-            inside.field("APIGroup", origin["apiGroup"])
-        inside.field("Kind", origin["kind"])
-        inside.field("Name", origin["name"])
+    text.optional("VolumeMode", spec.get("volumeMode"))
+    write_reference(text, "DataSource", spec.get("dataSource"))
 
 
 def format_phase(volume: Object) -> str:

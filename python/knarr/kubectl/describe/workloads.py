@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.describe.pods import controller, describe_pod_template, phase_counts, write_controlled_by
+from knarr.kubectl.describe.pods import describe_pod_template, phase_counts, write_controlled_by
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import (
     duration,
@@ -92,7 +92,7 @@ def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
         found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector_text(subject.spec["selector"]))
     except ApiError:
         return [], []
-    own = [each for each in found if (controller(each["metadata"]) or {}).get("uid") == subject.meta["uid"]]
+    own = [each for each in found if subject.controls(each)]
     own.sort(key=lambda each: (each["metadata"]["creationTimestamp"], each["metadata"]["name"]))
     wanted = _without_hash(subject.spec["template"])
     new = [each for each in own if _without_hash(each["spec"]["template"]) == wanted][:1]
@@ -106,16 +106,11 @@ def _without_hash(pod: Object) -> Object:
 
 
 def _format_replica_sets(sets: list[Object]) -> str:
-    counted = (
-        f"{each['metadata']['name']} ({_replicas(each.get('status'))}/{_replicas(each['spec'])} replicas created)"
-        for each in sets
-    )
+    counted = []
+    for each in sets:
+        current, desired = ((each.get(part) or {}).get("replicas", 0) for part in ("status", "spec"))
+        counted.append(f"{each['metadata']['name']} ({current}/{desired} replicas created)")
     return ", ".join(counted) or "<none>"
-
-
-def _replicas(part: Object | None) -> int:
-    found: int = (part or {}).get("replicas", 0)
-    return found
 
 
 @describes("apps", "StatefulSet")
@@ -214,8 +209,7 @@ def _truncate_indexes(found: str) -> str:
 @describes("batch", "CronJob")
 def describe_cron_job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
-    write_names(subject, text)
-    write_labels(subject, text)
+    write_header(subject, text)
     text.field("Schedule", spec["schedule"])
     text.field("Concurrency Policy", spec.get("concurrencyPolicy", ""))
     text.field("Suspend", format_bool(spec.get("suspend")))

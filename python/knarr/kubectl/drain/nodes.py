@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from knarr.client.drain import cordon
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run
 from knarr.kubectl.resource.builder import Item, fetch
 from knarr.kubectl.session import Object, Place, Session
-
-_SUFFIXES: Final = {"none": "", "client": " (dry run)", "server": " (server dry run)"}
 
 
 def nodes(session: Session, line: Line) -> list[Item]:
@@ -38,7 +34,7 @@ def nodes(session: Session, line: Line) -> list[Item]:
 def print_result(session: Session, item: Object, operation: str) -> None:
     """Print a line such as `node/a cordoned`."""
     name = f"{item['kind'].lower()}/{item['metadata']['name']}"
-    session.say(f"{name} {operation}{_SUFFIXES[dry_run(session.flags)]}")
+    session.say(f"{name} {operation}{DRY_RUN_SUFFIXES[dry_run(session.flags)]}")
 
 
 def set_schedulability(session: Session, found: list[Item], *, unschedulable: bool) -> None:

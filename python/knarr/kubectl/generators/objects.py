@@ -4,6 +4,7 @@ such as `status: {}`."""
 
 from __future__ import annotations
 
+import random
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -97,20 +98,26 @@ def send(session: Session, resource: Resource, item: Object, failure: str = "") 
 
 
 def container(name: str, image: str, command: Iterable[str] = (), *, port: int | None = None) -> Object:
-    made: Object = {"name": name, "image": image}
-    if words := list(command):
-        made["command"] = words
-    if port is not None:
-        made["ports"] = [{"containerPort": port}]
-    return made | {"resources": {}}
+    ports = [] if port is None else [{"containerPort": port}]
+    return {"name": name, "image": image, **non_empty(command=list(command), ports=ports), "resources": {}}
 
 
 def template(containers: list[Object], *, restart: str = "", labels: Mapping[str, str] | None = None) -> Object:
-    """A pod template."""
-    spec: Object = {"containers": containers}
-    if restart:
-        spec["restartPolicy"] = restart
-    return {"metadata": metadata(labels=labels), "spec": spec}
+    return {"metadata": metadata(labels=labels), "spec": {"containers": containers} | non_empty(restartPolicy=restart)}
+
+
+def env_variable(name: str, value: str) -> Object:
+    return {"name": name} | non_empty(value=value)
+
+
+def random_suffix() -> str:
+    """Five random characters for a name. There are no vowels, to avoid forming words."""
+    return "".join(random.choices("bcdfghjklmnpqrstvwxz2456789", k=5))
+
+
+def non_empty(**fields: Any) -> Object:
+    """The fields that have a value, in their order, like Go's `omitempty`."""
+    return {name: value for name, value in fields.items() if value}
 
 
 def parse_int_or_string(text: str) -> int | str:

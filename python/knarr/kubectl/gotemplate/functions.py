@@ -72,26 +72,6 @@ def _greater_or_equal(left: Any, right: Any) -> bool:
     return not _less(left, right)
 
 
-def _print(*values: Any) -> str:
-    return sprint(values)
-
-
-def _println(*values: Any) -> str:
-    return " ".join(map(format_value, values)) + "\n"
-
-
-def _printf(template: str, *values: Any) -> str:
-    return sprintf(template, values)
-
-
-def _html(*values: Any) -> str:
-    return html.escape(sprint(values)).replace("&#x27;", "&#39;").replace("&quot;", "&#34;")
-
-
-def _urlquery(*values: Any) -> str:
-    return quote_plus(sprint(values))
-
-
 def _checked_index(index: Any, size: int) -> int:
     if index is None:
         raise FunctionError("cannot index slice/array with nil")
@@ -176,11 +156,11 @@ FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "index": _index,
     "slice": _slice,
     "len": _length,
-    "print": _print,
-    "println": _println,
-    "printf": _printf,
-    "html": _html,
-    "urlquery": _urlquery,
+    "print": lambda *values: sprint(values),
+    "println": lambda *values: " ".join(map(format_value, values)) + "\n",
+    "printf": lambda template, *values: sprintf(template, values),
+    "html": lambda *values: html.escape(sprint(values)).replace("&#x27;", "&#39;").replace("&quot;", "&#34;"),
+    "urlquery": lambda *values: quote_plus(sprint(values)),
     "exists": _exists,
     "base64decode": _base64decode,
 }

@@ -15,11 +15,11 @@ from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError
 
 
 class Break(Exception):
-    pass
+    """Ends a `range` loop."""
 
 
 class Continue(Exception):
-    pass
+    """Skips to the next item of a `range` loop."""
 
 
 @dataclass(slots=True)

@@ -9,14 +9,16 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from knarr.codec import Quantity
-from knarr.kubectl.errors import CommandError, UsageError
+from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Object, Params, Session
 
-SORT_BY: Final = Flag("sort-by", "Sort by cpu or memory, the largest first, instead of by name.")
-NO_HEADERS: Final = Flag("no-headers", "Print the table without its first line.", default=False)
-SHOW_SWAP: Final = Flag("show-swap", "Also show how much swap space is used.", default=False)
-PROTOBUF: Final = Flag("use-protocol-buffers", "Has no effect: metrics are requested as JSON.", default=True)
+TOP_FLAGS: Final = (
+    Flag("sort-by", "Sort by cpu or memory, the largest first, instead of by name."),
+    Flag("no-headers", "Print the table without its first line.", default=False),
+    Flag("use-protocol-buffers", "Has no effect: metrics are requested as JSON.", default=True),
+    Flag("show-swap", "Also show how much swap space is used.", default=False),
+)
 
 _GROUP: Final = "metrics.k8s.io"
 _VERSION: Final = f"{_GROUP}/v1beta1"
@@ -26,11 +28,10 @@ _ZERO: Final = Quantity(0)
 Usage = dict[str, Quantity]
 
 
-def validate_top_arguments(line: Line, command: str) -> str:
+def optional_name(line: Line) -> str:
     """The name on the command line, or "". Raises CommandError for flags that make no sense."""
     if len(line.words) > 1:
-        kind = command.rpartition(" ")[2]
-        raise UsageError(f"{kind} [NAME | -l label]\nSee '{command} -h' for help and examples")
+        raise line.usage_error(f"{line.command.rpartition(' ')[2]} [NAME | -l label]")
     if line.flags.sort_by not in ("", "cpu", "memory"):
         raise CommandError("--sort-by accepts only cpu or memory")
     return line.words[0] if line.words else ""

@@ -25,16 +25,18 @@ PRINT: Final = (
 _BARE: Final = "unchanged"  # `--dry-run` without a value
 DRY_RUN: Final = Flag("dry-run", "none, client (only print), or server (send, but store nothing).", "none", bare=_BARE)
 
+DRY_RUN_SUFFIXES: Final = {"none": "", "client": " (dry run)", "server": " (server dry run)"}
+NO_HEADERS: Final = Flag("no-headers", "Print a table without its first line.", default=False)
 TEMPLATES: Final = ("go-template", "go-template-file", "template", "templatefile")
 JSONPATHS: Final = ("jsonpath", "jsonpath-as-json", "jsonpath-file")
-_FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "name", *TEMPLATES[2:], "yaml")
+FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "name", *TEMPLATES[2:], "yaml")
 
 Printer = Callable[[Object], None]
 
 
 def dry_run(flags: Flags) -> str:
     """The dry-run mode: none, client or server. Raises CommandError."""
-    text: str = flags.dry_run
+    text: str = flags.dry_run if "dry-run" in flags else "none"
     if text in ("none", "client", "server"):
         return text
     if text in (_BARE, "true", "false"):
@@ -53,9 +55,7 @@ def _warn_deprecated(flag: str, instead: str) -> None:
 def printer(session: Session, operation: str) -> Printer:
     """The printer of a command that changes objects. operation: what is printed without -o: `pod/web created`."""
     flags = session.flags
-    how = dry_run(flags) if "dry-run" in flags else "none"
-    if how != "none":
-        operation += " (dry run)" if how == "client" else " (server dry run)"
+    operation += DRY_RUN_SUFFIXES[dry_run(flags)]
     if flags.output in ("", "name"):
         if flags.template:
             return format_printer(session, "go-template")
@@ -64,7 +64,7 @@ def printer(session: Session, operation: str) -> Printer:
     return format_printer(session, flags.output)
 
 
-def format_printer(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
+def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FORMATS, *, sort: bool = True) -> Printer:
     """The printer for an output format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
     CommandError."""
     name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
@@ -121,17 +121,17 @@ def hide_managed_fields(item: Object, flags: Flags) -> Object:
         return item
     if "items" in item:
         return item | {"items": [hide_managed_fields(each, flags) for each in item["items"]]}
-    meta = {key: value for key, value in (item.get("metadata") or {}).items() if key != "managedFields"}
-    return item | {"metadata": meta} if "metadata" in item else item
+    return without_metadata(item, "managedFields") if "metadata" in item else item
+
+
+def without_metadata(item: Object, field: str) -> Object:
+    """A copy of the object without one field of its metadata."""
+    return item | {"metadata": {key: value for key, value in (item["metadata"] or {}).items() if key != field}}
 
 
 def name_of(item: Object) -> str:
     """The qualified name, such as `pod/web` or `deployment.apps/web`."""
     group = item.get("apiVersion", "").rpartition("/")[0]
     kind = item.get("kind", "").lower()
-    return f"{kind}.{group}/{_name(item)}" if group else f"{kind}/{_name(item)}"
-
-
-def _name(item: Object) -> str:
-    name: str = (item.get("metadata") or {}).get("name") or "<unknown>"
-    return name
+    name = (item.get("metadata") or {}).get("name") or "<unknown>"
+    return f"{kind}.{group}/{name}" if group else f"{kind}/{name}"

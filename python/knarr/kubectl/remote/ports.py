@@ -62,16 +62,18 @@ def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> Port:
     return Port(here, _parse_port("remote", str(there)))
 
 
-def _parse_port(side: str, text: str) -> int:
-    if not text.isdecimal():
-        why = f'strconv.ParseUint: parsing "{text}": invalid syntax'
-        raise CommandError(f"error parsing {side} port '{text}': {why}")
-    if int(text) > 65535:
-        why = f'strconv.ParseUint: parsing "{text}": value out of range'
-        raise CommandError(f"error parsing {side} port '{text}': {why}")
-    if side == "remote" and not int(text):
-        raise CommandError("remote port must be > 0")
+def parse_port_number(text: str, error_prefix: str = "") -> int:
+    if not text.isdecimal() or int(text) > 65535:
+        why = "value out of range" if text.isdecimal() else "invalid syntax"
+        raise CommandError(f'{error_prefix}strconv.ParseUint: parsing "{text}": {why}')
     return int(text)
+
+
+def _parse_port(side: str, text: str) -> int:
+    port = parse_port_number(text, f"error parsing {side} port '{text}': ")
+    if side == "remote" and not port:
+        raise CommandError("remote port must be > 0")
+    return port
 
 
 def _resolve_port_name(name: str, service: Object | None, pod: Object) -> int:

@@ -16,20 +16,16 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Final, TextIO
+from typing import Final, TextIO
 
 from knarr.client.errors import ApiError
 from knarr.client.remote import STDERR, STDOUT, CommandFailed, open_session
+from knarr.client.remote import Session as Remote
 from knarr.client.wire import each, finish
 from knarr.client.workloads import container_named, default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.session import Place, Session
-
-if TYPE_CHECKING:
-    from types import FrameType
-
-    from knarr.client.remote import Session as Remote
 
 STDIN: Final = Flag("stdin", "Pass standard input to the container.", default=False, short="i")
 TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the container.", default=False, short="t")
@@ -43,25 +39,16 @@ _STOP_SECONDS: Final = 1.0
 # ---- commands ----
 
 
-def execute(
-    session: Session, place: Place, container: str, command: Sequence[str], *, stdin: bool, tty: bool, quiet: bool
-) -> None:
+def execute(session: Session, place: Place, container: str, command: Sequence[str]) -> None:
     """Run a command in a container until it ends. Raises Exit if it fails, CommandError, ApiError."""
-    tty = stdin and tty and _has_terminal(session, quiet)
-    _run_session(session, place, container, command, stdin=stdin, tty=tty)
+    tty = session.flags.stdin and session.flags.tty and _has_terminal(session)
+    _run_session(session, place, container, command, stdin=session.flags.stdin, tty=tty)
 
 
-def attach(
-    session: Session,
-    place: Place,
-    container: str = "",
-    *,
-    stdin: bool = False,
-    tty: bool = False,
-    quiet: bool = False,
-) -> None:
+def attach(session: Session, place: Place, container: str) -> None:
     """Connect to the process that runs in a container until it ends. place: of the pod. container "": the pod's
     default. Raises CommandError, ApiError."""
+    stdin, tty, quiet = session.flags.stdin, session.flags.tty, session.flags.quiet
     pod = session.get(place.path())
     if pod["status"].get("phase") in ("Succeeded", "Failed"):
         phase = pod["status"]["phase"]
@@ -72,7 +59,7 @@ def attach(
         raise CommandError(f"cannot attach to the container: container {container} not found in pod {place.name}")
     if tty and not found.get("tty") and not quiet:
         session.warn(f"error: Unable to use a TTY - container {container} did not allocate one")
-    tty = bool(stdin and found.get("tty") and _has_terminal(session, quiet))
+    tty = bool(stdin and found.get("tty") and _has_terminal(session))
     if not quiet:
         session.warn(
             "All commands and output from this session will be recorded in container logs, including credentials and "
@@ -89,9 +76,7 @@ def attach(
             session.say(f"Session ended, resume using {again} command when the pod is running")
 
 
-def attach_or_log(
-    session: Session, place: Place, container: str, *, stdin: bool = False, tty: bool = False, quiet: bool = False
-) -> None:
+def attach_or_log(session: Session, place: Place, container: str) -> None:
     """Like `attach`. If the container has already ended, print its log instead."""
     status = session.get(place.path())["status"]
     groups = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
@@ -99,7 +84,7 @@ def attach_or_log(
     if "terminated" in states.get(container, {}):
         return print_log(session, place, container)
     try:
-        attach(session, place, container, stdin=stdin, tty=tty, quiet=quiet)
+        attach(session, place, container)
     except (CommandError, ApiError) as error:
         session.warn(f"warning: couldn't attach to pod/{place.name}, falling back to streaming logs: {error}")
         print_log(session, place, container)
@@ -130,20 +115,15 @@ def connect(
     return session.finish(open_session(session.http, path, container, command or (), stdin=stdin, tty=tty))
 
 
-def read(remote: Remote) -> Iterator[tuple[int, bytes]]:
-    """What the command prints, as (STDOUT or STDERR, bytes). Raises CommandError if it could not be started."""
+def _print_remote_output(remote: Remote) -> None:
+    """Copy the command's output to the same local streams. Raises CommandError if it could not be started."""
+    streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
     try:
         while (message := finish(remote.read())) is not None:
-            yield message
+            channel, data = message
+            write_unbuffered(data, streams[channel])
     except CommandFailed as error:
         raise CommandError(error.message) from None
-
-
-def print_remote_output(remote: Remote) -> None:
-    """Print what the command prints, on the same streams."""
-    streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
-    for channel, data in read(remote):
-        write_unbuffered(data, streams[channel])
 
 
 def check_exit_code(session: Session, remote: Remote) -> None:
@@ -162,14 +142,14 @@ def _run_session(
             stack.enter_context(_raw_mode())
         if stdin:
             stack.enter_context(_StdinForwarder(remote, tty=tty, redraw=command is None))
-        print_remote_output(remote)
+        _print_remote_output(remote)
     check_exit_code(session, remote)
 
 
-def _has_terminal(session: Session, quiet: bool) -> bool:
+def _has_terminal(session: Session) -> bool:
     if sys.stdin.isatty():
         return True
-    if not quiet:
+    if not session.flags.quiet:
         session.warn("Unable to use a TTY - input is not a terminal or the right kind of file")
     return False
 
@@ -180,7 +160,7 @@ def _raw_mode() -> Iterator[None]:
     from termios import TCSANOW, tcgetattr, tcsetattr
     from tty import setraw
 
-    def stop(number: int, frame: FrameType | None) -> None:
+    def stop(number: int, frame: object) -> None:
         raise Exit(1)
 
     keyboard = sys.stdin.fileno()

@@ -17,7 +17,7 @@ from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import SUFFIXES, flatten, manifest_files
 from knarr.files.documents import documents as read_documents
-from knarr.kubectl.errors import AggregateError, CommandError, raise_all
+from knarr.kubectl.errors import AggregateError, CommandError, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause
 from knarr.kubectl.session import JSON, Object, Params, Place, Session
@@ -113,10 +113,18 @@ def _split_arguments(session: Session, words: list[str]) -> tuple[list[tuple[str
 def _expand_category(session: Session, word: str) -> list[str]:
     """The kinds of a category such as `all`; other words stay as they are."""
     found = [each.resource for each in session.served if word in each.categories and each.preferred]
-    return [f"{each.plural}.{each.group}" if each.group else each.plural for each in found] or [word]
+    return [each.group_resource for each in found] or [word]
 
 
 # ---- in files ----
+
+
+def require_only_files(line: Line) -> None:
+    """Check the command line of a command that takes its objects only from -f or -k."""
+    if line.words:
+        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
+    if not line.flags.filename:
+        raise CommandError("must specify one of -f and -k")
 
 
 def use_kustomization(flags: Flags) -> None:
@@ -201,9 +209,8 @@ def _check_type_meta(document: Object, source: str) -> None:
     else:
         wrong = ["invalid object to validate"]
     if wrong:
-        said = wrong[0] if len(wrong) == 1 else f"[{', '.join(wrong)}]"
         hint = "if you choose to ignore these errors, turn validation off with --validate=false"
-        raise CommandError(f'error validating "{source}": error validating data: {said}; {hint}')
+        raise CommandError(f'error validating "{source}": error validating data: {join_messages(wrong)}; {hint}')
 
 
 def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[str, bytes]]:
@@ -241,7 +248,8 @@ def _download(url: str) -> bytes:
 
 def _resolve_item(session: Session, item: Object, source: str, *, local: bool) -> Item:
     if not item.get("kind"):
-        raise CommandError(f"unable to decode \"{source}\": Object 'Kind' is missing in '{_json(item)}'")
+        encoded = json.dumps(item, separators=(",", ":"))
+        raise CommandError(f"unable to decode \"{source}\": Object 'Kind' is missing in '{encoded}'")
     kind = session.kind_of(item, source)
     meta = item["metadata"] = item.get("metadata") or {}
     namespace = ""
@@ -280,10 +288,6 @@ def _check_types(item: Any, source: str) -> None:
                 check(text, str, field, "string")
 
 
-def _json(item: Object) -> str:
-    return json.dumps(item, separators=(",", ":"))
-
-
 # ---- both ----
 
 
@@ -300,13 +304,19 @@ def find(
         yield from places(session, line, lists=lists)
 
 
+def find_places(
+    session: Session, line: Line, *, lists: bool = False, errors: list[Exception] | None = None
+) -> Iterator[Place]:
+    """Like `find`, but yield only the place of an object from a file."""
+    return (each.place if isinstance(each, Item) else each for each in find(session, line, lists=lists, errors=errors))
+
+
 def for_each(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
     """Fetch each object that the command line names, and call `work` with it. An error does not stop the others.
     Returns how many there were. Raises the errors."""
     errors: list[Exception] = []
     count = 0
-    for target in find(session, line, lists=lists, errors=errors):
-        place = target.place if isinstance(target, Item) else target
+    for place in find_places(session, line, lists=lists, errors=errors):
         try:
             items = fetch(session, place, line.flags)
         except (ApiError, CommandError) as error:
@@ -383,7 +393,7 @@ def _explain_error(error: ApiError, place: Place, query: dict[str, str]) -> ApiE
 def selectors(flags: Flags) -> dict[str, str]:
     """The query that selects objects of a list."""
     query = {"labelSelector": "selector", "fieldSelector": "field-selector"}
-    return {name: getattr(flags, flag.replace("-", "_")) if flag in flags else "" for name, flag in query.items()}
+    return {name: getattr(flags, flag) if flag in flags else "" for name, flag in query.items()}
 
 
 def _item_from_list(served: Served, item: Object, found: Object) -> Item:

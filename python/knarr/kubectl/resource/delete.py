@@ -8,15 +8,16 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import Final
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run
 from knarr.kubectl.resource.builder import Item, fetch, find
-from knarr.kubectl.resource.mutation import with_source
-from knarr.kubectl.resource.watch import until_gone
+from knarr.kubectl.resource.mutation import require_name, with_source
+from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
 CASCADE: Final = Flag(
@@ -32,9 +33,6 @@ DELETE: Final = (
 )
 
 _POLICIES: Final = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
-_FOREVER: Final = 7 * 24 * 3600.0
-_SINGLE_CHECK_SECONDS: Final = 0.001
-_NOT_SUPPORTED: Final = 405
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +46,7 @@ class DeleteOptions:
 
     @classmethod
     def of(cls, session: Session, flags: Flags, grace: int | None = None) -> DeleteOptions:
-        dry = dry_run(flags) if "dry-run" in flags else "none"
+        dry = dry_run(flags)
         short = flags.output == "name"
         return cls(parse_cascade(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
 
@@ -105,12 +103,10 @@ def delete(
 
 def remove(session: Session, place: Place, how: DeleteOptions) -> str:
     """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
-    if not place.name:  # without a name, the path would address the whole collection
-        raise CommandError("resource name may not be empty")
+    require_name(place)
     answer = session.ask("DELETE", place.path(), body=how.body())
-    uid: str = ((answer.get("details") if answer.get("kind") == "Status" else answer.get("metadata")) or {}).get(
-        "uid", ""
-    )
+    identity = answer.get("details" if answer.get("kind") == "Status" else "metadata") or {}
+    uid: str = identity.get("uid", "")
     return uid
 
 
@@ -120,20 +116,20 @@ def deleted_message(place: Place, how: DeleteOptions) -> str:
     operation = "force deleted" if how.grace == 0 else "deleted"
     if place.served.resource.namespaced:
         operation += f" from {place.namespace} namespace"
-    operation += {"client": " (dry run)", "server": " (server dry run)"}.get(how.dry, "")
+    operation += DRY_RUN_SUFFIXES[how.dry]
     return f'{str(place).partition("/")[0]} "{place.name}" {operation}'
 
 
 def wait(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float) -> None:
     """Wait until all of these objects are gone. seconds: 0 means as long as it takes. Raises CommandError, ApiError."""
-    end = time.monotonic() + (seconds or _FOREVER)
+    end = time.monotonic() + (seconds or FOREVER_SECONDS)
     try:
         for place, uid in deleted:
-            if not until_gone(session, place, uid, max(end - time.monotonic(), _SINGLE_CHECK_SECONDS)):
+            if not until_gone(session, place, uid, seconds_left(end)):
                 what = f"{place.served.resource.plural}/{place.name}"
                 raise CommandError(f"timed out waiting for the condition on {what}")
     except Forbidden:  # a user may be allowed to delete, but not to read
         return
     except ApiError as error:
-        if error.code != _NOT_SUPPORTED:
+        if error.code != HTTPStatus.METHOD_NOT_ALLOWED:
             raise

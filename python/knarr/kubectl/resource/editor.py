@@ -17,9 +17,9 @@ from knarr.client.errors import ApiError, Invalid, NotFound
 from knarr.codec import YamlError, yaml_load_all
 from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import json_equal
-from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.errors import CommandError, Exit, join_messages
 from knarr.kubectl.flags import Flag
-from knarr.kubectl.printers.output import encode
+from knarr.kubectl.printers.output import encode, without_metadata
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.session import Object, Place, Session
 
@@ -52,7 +52,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
     """Open an editor with the objects, and submit what has changed. creates: there is one object, which does not
     exist yet, so its name may change. Raises CommandError, Exit."""
     output = "json" if session.flags.output == "json" else "yaml"
-    shown = [without_managed_fields(item.object) for item in items]
+    shown = [without_metadata(item.object, "managedFields") for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
     original = text = encode(whole, output)
     results = _Results()
@@ -87,11 +87,6 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
         text = _without_comments(text)
 
 
-def without_managed_fields(item: Object) -> Object:
-    meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
-    return item | {"metadata": meta}
-
-
 def _parse_edits(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
     """Parse the edited objects. Errors are added to `results`, which reopens the editor."""
     documents, wrong = [], ["invalid object to validate"]
@@ -102,8 +97,7 @@ def _parse_edits(text: str, place: Place, results: _Results, session: Session) -
     except YamlError as error:
         wrong = [str(error)]
     if wrong:
-        why = wrong[0] if len(wrong) == 1 else f"[{', '.join(wrong)}]"
-        cause = f'<nil>: Invalid value: "The edited file failed validation": {why}'
+        cause = f'<nil>: Invalid value: "The edited file failed validation": {join_messages(wrong)}'
         _record_rejection(session, place, [cause], results)
         return []
     found = [item for each in documents for item in (each["items"] if each["kind"] == "List" else [each])]

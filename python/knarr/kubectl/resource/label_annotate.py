@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, without_metadata
 from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
 from knarr.kubectl.resource.mutation import RECORD
 from knarr.kubectl.session import Object, Session
@@ -48,7 +48,7 @@ class Changes(NamedTuple):
 
 def without_version(item: Object) -> Object:
     """Remove resourceVersion, so that a patch computed against this object always includes the new version."""
-    return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
+    return without_metadata(item, "resourceVersion")
 
 
 def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:

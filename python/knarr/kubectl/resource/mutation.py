@@ -42,7 +42,7 @@ def write_params(flags: Flags) -> dict[str, str]:
             known = "strict (or true), warn, ignore (or false)"
             raise CommandError(f'invalid - validate option "{flags.validate}"; must be one of: {known}')
         found["fieldValidation"] = _VALIDATIONS[flags.validate]
-    if "dry-run" in flags and dry_run(flags) == "server":
+    if dry_run(flags) == "server":
         found["dryRun"] = "All"
     return found
 
@@ -66,6 +66,18 @@ def patch_cause(session: Session, place: Place, params: dict[str, str]) -> Objec
     if not session.change_cause:
         return None
     return session.patch(place.path(), "merge", record_cause(session, {"metadata": {}}), params)
+
+
+def require_name(place: Place) -> None:
+    """Raise CommandError for a place without a name, because its path would address the whole collection."""
+    if not place.name:
+        raise CommandError("resource name may not be empty")
+
+
+def warn_if_deleting(session: Session, item: Object) -> None:
+    meta = item.get("metadata") or {}
+    if meta.get("deletionTimestamp"):
+        session.warn(f"Warning: Detected changes to resource {meta['name']} which is currently being deleted.")
 
 
 def with_source(error: Exception, verb: str, source: str) -> Exception:

@@ -16,7 +16,7 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, name_of
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find_places
 from knarr.kubectl.resource.mutation import RECORD, field_manager, record_cause, write_params
 from knarr.kubectl.session import Object, Session
 
@@ -51,9 +51,9 @@ def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[lis
     fetched."""
     items: list[Item] = []
     errors: list[Exception] = []
-    for target in find(session, line, lists=lists, errors=errors):
+    for place in find_places(session, line, lists=lists, errors=errors):
         try:
-            items += fetch(session, target.place if isinstance(target, Item) else target, line.flags)
+            items += fetch(session, place, line.flags)
         except ApiError as error:
             errors.append(error)
     return items, errors

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Iterator
 
 from knarr.client import watch
 from knarr.client.wire import each
 from knarr.kubectl.session import Object, Place, Session
+
+FOREVER_SECONDS = 7 * 24 * 3600.0
+
+
+def seconds_left(deadline: float) -> float:
+    """The time until a monotonic deadline. It is never 0, so that a wait checks its condition at least once."""
+    return max(deadline - time.monotonic(), 0.001)
 
 
 def states(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Object | None]:

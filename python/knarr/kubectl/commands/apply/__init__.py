@@ -8,18 +8,18 @@ Source: kubectl `pkg/cmd/apply/apply.go`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
-from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, field_manager_name, migrate_to_server_side
+from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, RETRY_NOTE, field_manager_name, migrate_to_server_side
 from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests, require_only_files
 from knarr.kubectl.resource.delete import DELETE, DeleteOptions, remove, wait
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
@@ -30,6 +30,8 @@ from knarr.kubectl.resource.mutation import (
     describe_place,
     field_manager,
     last_applied,
+    require_name,
+    warn_if_deleting,
     with_last_applied,
     with_source,
     write_params,
@@ -53,10 +55,7 @@ See https://kubernetes.io/docs/reference/using-api/server-side-apply/#conflicts"
 
 def _run(session: Session, line: Line) -> None:
     flags = line.flags
-    if line.words:
-        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
-    if not flags.filename:
-        raise CommandError("must specify one of -f and -k")
+    require_only_files(line)
     _validate_flags(flags)
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     apply = _apply_server_side if flags.server_side else _apply_client_side
@@ -67,7 +66,7 @@ def _run(session: Session, line: Line) -> None:
     params = write_params(flags) | {"fieldManager": field_manager_name(flags)}
     results: list[Object] = []
     for item in items:
-        try:
+        with collect_errors(errors):
             if not item.place.name and item.object["metadata"].get("generateName"):
                 raise CommandError(
                     f"from {item.object['metadata']['generateName']}: cannot use generate name with apply"
@@ -76,8 +75,6 @@ def _run(session: Session, line: Line) -> None:
             results.append(result)
             if flags.output in ("", "name"):
                 printer(session, operation)(result)
-        except (ApiError, CommandError) as error:
-            errors.append(error)
     raise_all(errors)
     if flags.output not in ("", "name"):
         whole = {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": results}
@@ -88,34 +85,27 @@ def _run(session: Session, line: Line) -> None:
 
 def _validate_flags(flags: Flags) -> None:
     how = dry_run(flags)
-    rules = (
-        (flags.force_conflicts and not flags.server_side, "--force-conflicts only works with --server-side"),
-        (
-            how == "client" and flags.server_side,
-            "--dry-run=client doesn't work with --server-side (did you mean --dry-run=server instead?)",
-        ),
-        (flags.server_side and flags.force, "--force cannot be used with --server-side"),
-        (how == "server" and flags.force, "--dry-run=server cannot be used with --force"),
-        (flags.all and flags.selector, "cannot set --all and --selector at the same time"),
-        (flags.prune and flags.force, "--force cannot be used with --prune"),
-        (
-            flags.prune and not flags.all and not flags.selector,
+    if flags.force_conflicts and not flags.server_side:
+        raise CommandError("--force-conflicts only works with --server-side")
+    if how == "client" and flags.server_side:
+        raise CommandError("--dry-run=client doesn't work with --server-side (did you mean --dry-run=server instead?)")
+    if flags.server_side and flags.force:
+        raise CommandError("--force cannot be used with --server-side")
+    if how == "server" and flags.force:
+        raise CommandError("--dry-run=server cannot be used with --force")
+    if flags.all and flags.selector:
+        raise CommandError("cannot set --all and --selector at the same time")
+    if flags.prune and flags.force:
+        raise CommandError("--force cannot be used with --prune")
+    if flags.prune and not flags.all and not flags.selector:
+        raise CommandError(
             "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all "
-            "flag. If you did not mean to prune all resources, specify a label selector",
-        ),
-        (
-            flags.prune and flags.server_side,
-            "--prune is in alpha and doesn't currently work on objects created by server-side apply",
-        ),
-        (flags.subresource and not flags.server_side, "--subresource can only be specified for --server-side"),
-    )
-    for wrong, said in rules:
-        if wrong:
-            raise CommandError(said)
-
-
-Apply = Callable[[Session, Item, Mapping[str, str]], tuple[Object, str]]
-"""Applies one object. Returns its new state, and what has happened."""
+            "flag. If you did not mean to prune all resources, specify a label selector"
+        )
+    if flags.prune and flags.server_side:
+        raise CommandError("--prune is in alpha and doesn't currently work on objects created by server-side apply")
+    if flags.subresource and not flags.server_side:
+        raise CommandError("--subresource can only be specified for --server-side")
 
 
 # ---- server-side ----
@@ -125,8 +115,7 @@ def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) 
     flags, place = session.flags, item.place
     forced = {**params, "force": str(flags.force_conflicts).lower()}
 
-    if not place.name:
-        raise CommandError("resource name may not be empty")
+    require_name(place)
 
     def send() -> Object:
         return session.patch(place.path(flags.subresource), "apply", item.object, forced)
@@ -141,9 +130,8 @@ def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) 
             result = send()
         except ApiError as error:
             what = "failed to re-apply configuration after performing Server-Side Apply migration."
-            hint = "This is non-fatal and will be retried next time you apply."
-            session.warn(f"Warning: {what} {hint} Error: {error.message}")
-    _warn_if_deleting(session, result)
+            session.warn(f"Warning: {what} {RETRY_NOTE} {error.message}")
+    warn_if_deleting(session, result)
     return result, "serverside-applied"
 
 
@@ -154,8 +142,7 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
     place, dry = item.place, dry_run(session.flags)
     wanted = with_last_applied(item.object)
     try:
-        if not place.name:  # without a name, the path would address the whole collection
-            raise CommandError("resource name may not be empty")
+        require_name(place)
         live = session.get(place.path())
     except NotFound:
         wanted = _without_nulls(wanted)
@@ -180,15 +167,14 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
             return _recreate(session, item, live, wanted, params), "configured"
         verb = f"applying patch:\n{compact_json(update.patch)}\nto:\n{describe_place(place)}\nfor:"
         raise with_source(with_source(error, "patching", item.source), verb, item.source) from None
-    _warn_if_deleting(session, result)
+    warn_if_deleting(session, result)
     return result, "configured" if update.patch else "unchanged"
 
 
 def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, str]) -> Object:
-    meta = {name: value for name, value in wanted["metadata"].items() if name != "resourceVersion"}
     place = Place(item.place.served, item.place.namespace)
     try:
-        created: Object = session.ask("POST", place.path(), params, wanted | {"metadata": meta})
+        created: Object = session.ask("POST", place.path(), params, without_metadata(wanted, "resourceVersion"))
     except ApiError as error:
         raise with_source(error, "creating", item.source) from None
     return created
@@ -211,13 +197,6 @@ def _without_nulls(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _without_nulls(each) for name, each in value.items() if each is not None}
     return [_without_nulls(each) for each in value] if isinstance(value, list) else value
-
-
-def _warn_if_deleting(session: Session, item: Object) -> None:
-    meta = item.get("metadata") or {}
-    if meta.get("deletionTimestamp"):
-        said = f"Detected changes to resource {meta['name']} which is currently being deleted."
-        session.warn(f"Warning: {said}")
 
 
 # ---- pruning ----

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from knarr.client.discovery import find_by_name
 from knarr.kits.text.gofmt import format_value
+from knarr.kubectl.auth.rules import URL_VERBS, VERBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.access import policy_rule_rows
 from knarr.kubectl.errors import CommandError, Exit
@@ -16,27 +18,7 @@ from knarr.kubectl.session import Object, Session
 
 _VERSION: Final = "authorization.k8s.io/v1"
 _HEAD: Final = ["Resources", "Non-Resource URLs", "Resource Names", "Verbs"]
-_VERBS: Final = frozenset(
-    [
-        "get",
-        "list",
-        "watch",
-        "create",
-        "update",
-        "patch",
-        "delete",
-        "deletecollection",
-        "use",
-        "bind",
-        "impersonate",
-        "*",
-        "approve",
-        "sign",
-        "escalate",
-        "attest",
-    ]
-)
-_URL_VERBS: Final = frozenset(["get", "put", "post", "head", "options", "delete", "patch", "*"])
+_VERBS: Final = {*VERBS, "approve", "sign", "attest"} - {"proxy"}
 _NOT_SERVED: Final = ("users", "groups")  # they exist for the verb `impersonate` only
 
 
@@ -60,7 +42,7 @@ def _can_i(session: Session, line: Line) -> None:
     if what.startswith("/"):
         if flags.subresource:
             raise CommandError("--subresource can not be used with NonResourceURL")
-        _warn_if_unknown_verb(session, verb, _URL_VERBS)
+        _warn_if_unknown_verb(session, verb, URL_VERBS)
         spec: Object = {"nonResourceAttributes": {"verb": verb, "path": what}}
     else:
         spec = {"resourceAttributes": _resource_attributes(session, verb, what)}
@@ -94,7 +76,7 @@ def _resource_attributes(session: Session, verb: str, what: str) -> Object:
     return {key: value for key, value in attributes.items() if value}
 
 
-def _warn_if_unknown_verb(session: Session, verb: str, known: frozenset[str]) -> None:
+def _warn_if_unknown_verb(session: Session, verb: str, known: Collection[str]) -> None:
     if verb not in known:
         session.warn(f"Warning: verb '{verb}' is not a known verb\n")
 

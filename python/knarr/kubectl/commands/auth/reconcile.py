@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.errors import AlreadyExists, ApiError, NotFound
+from knarr.client.errors import AlreadyExists, NotFound
 from knarr.kubectl.auth.reconcile import Change, plan_change
+from knarr.kubectl.auth.rules import GROUP
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import FILES, Item, manifests
 from knarr.kubectl.session import Object, Place, Session
 
-_GROUP: Final = "rbac.authorization.k8s.io"
 _ATTEMPTS: Final = 3  # somebody may create or delete the object at the same time
 _RULE: Final = ("verbs", "apiGroups", "resources", "resourceNames", "nonResourceURLs")
 _SUBJECT: Final = ("kind", "apiGroup", "name", "namespace")
@@ -33,7 +33,7 @@ def _reconcile(session: Session, line: Line) -> None:
     def reconcile(item: Item) -> None:
         resource = item.place.served.resource
         if resource.version != "v1":
-            raise CommandError(f"only {_GROUP}/v1 is supported: not {resource.api_version}")
+            raise CommandError(f"only {GROUP}/v1 is supported: not {resource.api_version}")
         if resource.namespaced and not item.place.namespace:
             raise CommandError("resource name may not be empty")
         is_role = "roleRef" not in item.object
@@ -44,11 +44,9 @@ def _reconcile(session: Session, line: Line) -> None:
 
     errors: list[Exception] = []
     for item in manifests(session, flags, errors, local=True):
-        try:
-            if item.place.served.resource.group == _GROUP:  # a file may contain other kinds, too
+        with collect_errors(errors):
+            if item.place.served.resource.group == GROUP:  # a file may contain other kinds, too
                 reconcile(item)
-        except (ApiError, CommandError) as error:
-            errors.append(error)
     raise_all(errors)
 
 
@@ -97,14 +95,10 @@ def _print_change(session: Session, change: Change, *, remove_extra: bool) -> No
     session.warn(f"\treconciliation required {change.operation}{caveat}")
     is_role = "roleRef" not in change.object
     name, fields = ("rules", _RULE) if is_role else ("subjects", _SUBJECT)
-    if change.missing:
-        session.warn(
-            "\n".join([f"\tmissing {name} added:", *(f"\t\t{_format_struct(each, fields)}" for each in change.missing)])
-        )
-    if change.extra and remove_extra:
-        session.warn(
-            "\n".join([f"\textra {name} removed:", *(f"\t\t{_format_struct(each, fields)}" for each in change.extra)])
-        )
+    sections = {f"missing {name} added": change.missing, f"extra {name} removed": change.extra if remove_extra else []}
+    for title, items in sections.items():
+        if items:
+            session.warn("\n".join([f"\t{title}:", *(f"\t\t{_format_struct(each, fields)}" for each in items)]))
 
 
 def _format_struct(item: Object, fields: tuple[str, ...]) -> str:

@@ -6,6 +6,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.printers.output import NO_HEADERS
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
@@ -35,6 +36,6 @@ COMMAND = Command(
     run=_get_contexts,
     flags=(
         Flag("output", "name: print names only.", short="o"),
-        Flag("no-headers", "Print a table without its first line.", default=False),
+        NO_HEADERS,
     ),
 )

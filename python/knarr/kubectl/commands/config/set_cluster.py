@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import base64
-from pathlib import Path
-
 from knarr.kubectl.command import Command
-from knarr.kubectl.config.files import Kubeconfigs
+from knarr.kubectl.config.files import Kubeconfigs, certificate_fields, check_embeddable
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.session import Object, Session
@@ -24,9 +21,8 @@ def _set_cluster(session: Session, line: Line) -> None:
         raise CommandError("you cannot specify a certificate authority and insecure mode at the same time")
     if flags.embed_certs and not file:
         raise CommandError("you must specify a --certificate-authority to embed")
-    if flags.embed_certs and not Path(file).exists():
-        why = f"stat {file}: no such file or directory"
-        raise CommandError(f"could not stat certificate-authority file {file}: {why}")
+    if flags.embed_certs:
+        check_embeddable("certificate-authority", file)
     config = Kubeconfigs(session)
     config.put("clusters", name, config.sections["clusters"].get(name, {}) | _cluster_changes(flags))
     session.say(f'Cluster "{name}" set.')
@@ -35,23 +31,14 @@ def _set_cluster(session: Session, line: Line) -> None:
 def _cluster_changes(flags: Flags) -> Object:
     """The changed fields. A new --server clears tls-server-name, and skipping verification clears the CA."""
     changes: Object = {"server": flags.server, "tls-server-name": ""} if flags.is_given("server") else {}
-    changes |= {
-        field: getattr(flags, field.replace("-", "_"))
-        for field in ("tls-server-name", "proxy-url")
-        if flags.is_given(field)
-    }
+    changes |= {field: getattr(flags, field) for field in ("tls-server-name", "proxy-url") if flags.is_given(field)}
     if flags.is_given("insecure-skip-tls-verify"):
         changes["insecure-skip-tls-verify"] = flags.insecure_skip_tls_verify
         if flags.insecure_skip_tls_verify:
             changes |= {"certificate-authority": "", "certificate-authority-data": ""}
     if flags.certificate_authority:
-        path = Path(flags.certificate_authority)
-        data = base64.b64encode(path.read_bytes()).decode() if flags.embed_certs else ""
-        changes |= {
-            "certificate-authority": "" if data else str(path.absolute()),
-            "certificate-authority-data": data,
-            "insecure-skip-tls-verify": False,
-        }
+        changes |= certificate_fields("certificate-authority", flags.certificate_authority, embed=flags.embed_certs)
+        changes["insecure-skip-tls-verify"] = False
     return changes
 
 

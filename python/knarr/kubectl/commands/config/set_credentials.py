@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.config.files import Kubeconfigs
+from knarr.kubectl.config.files import Kubeconfigs, certificate_fields, check_embeddable
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.session import Object, Session
@@ -30,14 +28,8 @@ def _set_credentials(session: Session, line: Line) -> None:
         raise CommandError("you must specify a non-empty user name")
     _validate_flags(flags)
     config = Kubeconfigs(session)
-    user = config.sections["users"].get(name, {})
-    config.put(
-        "users",
-        name,
-        _with_exec_plugin(
-            _with_auth_provider(user | _certificate_changes(flags) | _login_changes(flags), flags), flags
-        ),
-    )
+    user = config.sections["users"].get(name, {}) | _certificate_changes(flags) | _login_changes(flags)
+    config.put("users", name, _with_exec_plugin(_with_auth_provider(user, flags), flags))
     session.say(f'User "{name}" set.')
 
 
@@ -46,14 +38,13 @@ def _validate_flags(flags: Flags) -> None:
         raise CommandError(
             "you cannot specify more than one authentication method at the same time: --token, --username/--password"
         )
-    files = {name: getattr(flags, name.replace("-", "_")) for name in ("client-certificate", "client-key")}
+    files = {name: getattr(flags, name) for name in ("client-certificate", "client-key")}
     if flags.embed_certs:
         if not any(files.values()):
             raise CommandError("you must specify a --client-certificate or --client-key to embed")
         for name, file in files.items():
-            if file and not Path(file).exists():
-                why = f"stat {file}: no such file or directory"
-                raise CommandError(f"could not stat {name} file {file}: {why}")
+            if file:
+                check_embeddable(name, file)
     if flags.exec_interactive_mode and flags.exec_interactive_mode not in _MODES:
         raise CommandError(f"invalid interactive mode type, can be only {', '.join(_MODES)}")
 
@@ -61,10 +52,8 @@ def _validate_flags(flags: Flags) -> None:
 def _certificate_changes(flags: Flags) -> Object:
     changes: Object = {}
     for name in ("client-certificate", "client-key"):
-        file = getattr(flags, name.replace("-", "_"))
-        if file:
-            data = base64.b64encode(Path(file).read_bytes()).decode() if flags.embed_certs else ""
-            changes |= {name: "" if data else str(Path(file).absolute()), f"{name}-data": data}
+        if file := getattr(flags, name):
+            changes |= certificate_fields(name, file, embed=flags.embed_certs)
     return changes
 
 
@@ -96,9 +85,7 @@ def _with_exec_plugin(user: Object, flags: Flags) -> Object:
         plugin |= {"command": flags.exec_command, "args": None}
     if not plugin:
         return user
-    plugin |= {
-        field: getattr(flags, name.replace("-", "_")) for name, field in _EXEC_FIELDS.items() if flags.is_given(name)
-    }
+    plugin |= {field: getattr(flags, name) for name, field in _EXEC_FIELDS.items() if flags.is_given(name)}
     if flags.exec_arg:
         plugin["args"] = list(flags.exec_arg)
     if flags.exec_env:

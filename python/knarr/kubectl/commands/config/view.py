@@ -6,13 +6,12 @@ import base64
 from typing import Final
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.config.files import Kubeconfigs
+from knarr.kubectl.config.files import PATH_FIELDS, Kubeconfigs
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, format_printer
 from knarr.kubectl.session import Session
 
-_FILES: Final = {"clusters": ("certificate-authority",), "users": ("client-certificate", "client-key")}
 _HIDDEN: Final = {
     "certificate-authority-data": "DATA+OMITTED",
     "client-certificate-data": "DATA+OMITTED",
@@ -60,7 +59,7 @@ def _minify(config: Kubeconfigs, context: str) -> None:
 
 def _flatten(config: Kubeconfigs) -> None:
     """Replace the names of files by their content."""
-    for section, fields in _FILES.items():
+    for section, fields in PATH_FIELDS.items():
         for name, content in config.sections[section].items():
             for field in fields:
                 file = content.pop(field, None)

@@ -9,7 +9,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests, require_only_files
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import RECORD, with_saved_config, with_source, write_params
 from knarr.kubectl.session import Object, Place, Session
@@ -17,10 +17,7 @@ from knarr.kubectl.session import Object, Place, Session
 
 def _create(session: Session, line: Line) -> None:
     flags = line.flags
-    if line.words:
-        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
-    if not flags.filename:
-        raise CommandError("must specify one of -f and -k")
+    require_only_files(line)
     if flags.raw:
         return raw.send(session, "POST")
     show = printer(session, "created")

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from knarr.client.resources import CLUSTER_ROLES
-from knarr.kubectl.auth.rules import ROLE, build_policy_rules, targets_from_flags, validate_verbs, verbs_from_flags
+from knarr.kubectl.auth.rules import (
+    ROLE,
+    URL_VERBS,
+    build_policy_rules,
+    targets_from_flags,
+    validate_verbs,
+    verbs_from_flags,
+)
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
 from knarr.kubectl.session import Object, Session
-
-_URL_VERBS: Final = ("*", "get", "post", "put", "delete", "patch", "head", "options")
 
 
 def _create_cluster_role(session: Session, line: Line) -> None:
@@ -51,7 +54,7 @@ def _rules_from_flags(session: Session, flags: Flags) -> list[Object]:
 
 def _check_urls(allowed: list[str], urls: list[str]) -> None:
     for verb in allowed:
-        if verb not in _URL_VERBS:
+        if verb not in URL_VERBS:
             raise CommandError(f"invalid verb: '{verb}' for nonResourceURL")
     for url in urls:
         if url == "*":

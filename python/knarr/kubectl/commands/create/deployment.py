@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import random
-from typing import Final
-
 from knarr.client.resources import DEPLOYMENTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    container,
+    create,
+    metadata,
+    name_argument,
+    new_object,
+    random_suffix,
+    template,
+)
 from knarr.kubectl.session import Session
-
-_LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"  # for random suffixes; no vowels, to avoid forming words
 
 
 def _create_deployment(session: Session, line: Line) -> None:
@@ -41,7 +45,7 @@ def container_name(image: str) -> str:
     name = image.rpartition("/")[2].partition(":")[0].partition("@")[0]
     if "_" not in name and "." not in name:
         return name
-    return "-".join([name.replace("_", "-").replace(".", "-"), "".join(random.choices(_LETTERS, k=5))])
+    return "-".join([name.replace("_", "-").replace(".", "-"), random_suffix()])
 
 
 COMMAND = Command(

@@ -9,7 +9,15 @@ from knarr.client.resources import INGRESSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_int_or_string
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    create,
+    metadata,
+    name_argument,
+    new_object,
+    non_empty,
+    parse_int_or_string,
+)
 from knarr.kubectl.session import Object, Session
 
 _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]+)?)?", re.ASCII)
@@ -18,15 +26,12 @@ _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]
 def _create_ingress(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
     _validate_flags(flags)
-    spec: Object = {}
-    if flags.class_:
-        spec["ingressClassName"] = flags.class_
-    if flags.default_backend:
-        spec["defaultBackend"] = _parse_backend(flags.default_backend)
-    if tls := parse_tls_entries(flags.rule):
-        spec["tls"] = tls
-    if found := parse_rules(flags.rule):
-        spec["rules"] = found
+    spec = non_empty(
+        ingressClassName=flags.class_,
+        defaultBackend=flags.default_backend and _parse_backend(flags.default_backend),
+        tls=parse_tls_entries(flags.rule),
+        rules=parse_rules(flags.rule),
+    )
     annotations = dict(each.split("=", 1) for each in flags.annotation)
     item = new_object(
         session, INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}}
@@ -66,7 +71,7 @@ def parse_tls_entries(given: tuple[str, ...]) -> list[Object]:
         if known is not None:
             known.setdefault("hosts", []).append(host)
         elif host or secret:
-            found.append(({"hosts": [host]} if host else {}) | ({"secretName": secret} if secret else {}))
+            found.append(non_empty(hosts=[host] if host else [], secretName=secret))
     return found
 
 
@@ -83,7 +88,7 @@ def parse_rules(given: tuple[str, ...]) -> list[Object]:
             "backend": _parse_backend(service),
         }
         hosts.setdefault(host, []).append(entry)
-    return [({"host": host} if host else {}) | {"http": {"paths": paths}} for host, paths in hosts.items()]
+    return [non_empty(host=host) | {"http": {"paths": paths}} for host, paths in hosts.items()]
 
 
 def _parse_backend(text: str) -> Object:

@@ -6,15 +6,21 @@ from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_quantities
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    create,
+    metadata,
+    name_argument,
+    new_object,
+    non_empty,
+    parse_quantities,
+)
+from knarr.kubectl.session import Session
 
 
 def _create_quota(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
-    spec: Object = {}
-    if hard := parse_quantities(flags.hard):
-        spec["hard"] = hard
+    spec = non_empty(hard=parse_quantities(flags.hard))
     if flags.scopes:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:

@@ -7,8 +7,8 @@ from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects_from_flags
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, non_empty
+from knarr.kubectl.session import Session
 
 
 def _create_role_binding(session: Session, line: Line) -> None:
@@ -16,7 +16,7 @@ def _create_role_binding(session: Session, line: Line) -> None:
     if bool(flags.clusterrole) == bool(flags.role):
         raise CommandError("exactly one of clusterrole or role must be specified")
     kind, role = ("Role", flags.role) if flags.role else ("ClusterRole", flags.clusterrole)
-    fields: Object = {"subjects": found} if (found := subjects_from_flags(flags)) else {}
+    fields = non_empty(subjects=subjects_from_flags(flags))
     fields["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": role}
     item = new_object(session, ROLE_BINDINGS, metadata(name), **fields)
     create(session, ROLE_BINDINGS, item, "failed to create rolebinding: ")

@@ -5,12 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Line
-from knarr.kubectl.session import Object, Session
-
-
-def _pause(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _set_paused, "paused")
+from knarr.kubectl.session import Object
 
 
 def _set_paused(item: Object) -> None:
@@ -24,6 +19,6 @@ def _set_paused(item: Object) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [flags]",
     help="Pause a deployment: changes of its pods wait until `rollout resume`.",
-    run=_pause,
+    run=lambda session, line: patch_workloads(session, line, _set_paused, "paused"),
     flags=FLAGS,
 )

@@ -7,12 +7,7 @@ from datetime import datetime
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Line
-from knarr.kubectl.session import Object, Session
-
-
-def _restart(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _set_restarted_at, "restarted")
+from knarr.kubectl.session import Object
 
 
 def _set_restarted_at(item: Object) -> None:
@@ -29,6 +24,6 @@ def _set_restarted_at(item: Object) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [flags]",
     help="Replace all pods of a deployment, daemon set or stateful set, as an update does.",
-    run=_restart,
+    run=lambda session, line: patch_workloads(session, line, _set_restarted_at, "restarted"),
     flags=FLAGS,
 )

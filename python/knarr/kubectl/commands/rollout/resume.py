@@ -5,12 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Line
-from knarr.kubectl.session import Object, Session
-
-
-def _resume(session: Session, line: Line) -> None:
-    patch_workloads(session, line, _clear_paused, "resumed")
+from knarr.kubectl.session import Object
 
 
 def _clear_paused(item: Object) -> None:
@@ -24,6 +19,6 @@ def _clear_paused(item: Object) -> None:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [flags]",
     help="Resume a paused deployment.",
-    run=_resume,
+    run=lambda session, line: patch_workloads(session, line, _clear_paused, "resumed"),
     flags=FLAGS,
 )

@@ -12,6 +12,7 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.generators.objects import env_variable
 from knarr.kubectl.resource.update import CONTAINERS, SET, fetch_all, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 from knarr.values import variable
@@ -75,7 +76,7 @@ def parse_env_changes(words: list[str]) -> tuple[list[Object], list[str]]:
         elif equals:
             if wrong := variable(name):
                 raise CommandError(f'"{name}" is not a valid key name: {";".join(wrong)}')
-            wanted.append(_variable(name, value))
+            wanted.append(env_variable(name, value))
         elif word.endswith("-"):
             removed.append(word[:-1])
         else:
@@ -89,11 +90,7 @@ def _read_stdin_variables() -> Iterator[Object]:
     for line in sys.stdin:
         name, equals, value = line.rstrip("\n").partition("#")[0].partition("=")
         if equals:
-            yield _variable(name, value)
-
-
-def _variable(name: str, value: str) -> Object:
-    return {"name": name} | ({"value": value} if value else {})
+            yield env_variable(name, value)
 
 
 def _import_variables(session: Session, flags: Flags) -> list[Object]:
@@ -134,7 +131,7 @@ def _print_variables(session: Session, item: Object, container: Object, env: lis
     for each in env:
         if session.flags.resolve and "valueFrom" in each:
             try:
-                each = _variable(each["name"], _resolve_value(session, item, container, each["valueFrom"]))
+                each = env_variable(each["name"], _resolve_value(session, item, container, each["valueFrom"]))
             except (ApiError, CommandError) as error:
                 reason = error.message if isinstance(error, ApiError) else str(error)
                 failures.setdefault(reason, []).append(each["name"])

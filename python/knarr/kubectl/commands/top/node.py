@@ -7,16 +7,13 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.metrics import (
-    NO_HEADERS,
-    PROTOBUF,
-    SHOW_SWAP,
-    SORT_BY,
+    TOP_FLAGS,
     Usage,
     fetch_metrics,
     format_usage,
+    optional_name,
     total_usage,
     usage_sort_key,
-    validate_top_arguments,
 )
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import SELECTOR
@@ -27,7 +24,7 @@ _UNKNOWN = "<unknown>"
 
 def _top(session: Session, line: Line) -> None:
     flags = line.flags
-    name = validate_top_arguments(line, f"{session.program} top node")
+    name = optional_name(line)
     if name and flags.selector:
         raise CommandError("only one of NAME or --selector can be provided")
     query = {"labelSelector": flags.selector}
@@ -75,10 +72,7 @@ COMMAND = Command(
     run=_top,
     flags=(
         SELECTOR,
-        SORT_BY,
-        NO_HEADERS,
-        PROTOBUF,
-        SHOW_SWAP,
+        *TOP_FLAGS,
         Flag("show-capacity", "Compare with all that the node has, not with what pods can get.", default=False),
     ),
     aliases=("nodes", "no"),

@@ -9,15 +9,12 @@ from knarr.kubectl.describe.values import duration, parse_timestamp
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.metrics import (
-    NO_HEADERS,
-    PROTOBUF,
-    SHOW_SWAP,
-    SORT_BY,
+    TOP_FLAGS,
     fetch_metrics,
     format_usage,
+    optional_name,
     total_usage,
     usage_sort_key,
-    validate_top_arguments,
 )
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
@@ -28,7 +25,7 @@ _DELAY_SECONDS = 120  # how long a new pod may lack metrics
 
 def _top(session: Session, line: Line) -> None:
     flags, query = line.flags, selectors(line.flags)
-    name = validate_top_arguments(line, f"{session.program} top pod")
+    name = optional_name(line)
     if name and any(query.values()):
         raise CommandError("only one of NAME or selector can be provided")
     pods = "pods" if flags.all_namespaces else f"namespaces/{session.namespace}/pods"
@@ -91,10 +88,7 @@ COMMAND = Command(
         SELECTOR,
         FIELD_SELECTOR,
         ALL_NAMESPACES,
-        SORT_BY,
-        NO_HEADERS,
-        PROTOBUF,
-        SHOW_SWAP,
+        *TOP_FLAGS,
         Flag("containers", "Show each container.", default=False),
         Flag("sum", "Add a line with the total.", default=False),
     ),

@@ -4,18 +4,11 @@ from __future__ import annotations
 
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.service import TCP, create_service
-from knarr.kubectl.flags import Line
 from knarr.kubectl.generators.objects import CREATE
-from knarr.kubectl.session import Session
-
-
-def _create_load_balancer(session: Session, line: Line) -> None:
-    create_service(session, line, "LoadBalancer")
-
 
 COMMAND = Command(
     usage="NAME --tcp=PORT[:TARGET] [flags]",
     help="Create a service behind a load balancer.",
-    run=_create_load_balancer,
+    run=lambda session, line: create_service(session, line, "LoadBalancer"),
     flags=(*CREATE, TCP),
 )

@@ -4,18 +4,12 @@ from __future__ import annotations
 
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.service import TCP, create_service
-from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.flags import Flag
 from knarr.kubectl.generators.objects import CREATE
-from knarr.kubectl.session import Session
-
-
-def _create_node_port(session: Session, line: Line) -> None:
-    create_service(session, line, "NodePort", node_port=line.flags.node_port)
-
 
 COMMAND = Command(
     usage="NAME --tcp=PORT[:TARGET] [flags]",
     help="Create a service with a port on each node.",
-    run=_create_node_port,
+    run=lambda session, line: create_service(session, line, "NodePort", node_port=line.flags.node_port),
     flags=(*CREATE, TCP, Flag("node-port", "The port on the nodes. 0: the cluster chooses one.", default=0)),
 )
