@@ -27,10 +27,7 @@ def qualified(group: str, name: str) -> str:
 
 
 class OpenError(Exception):
-    """A server or store that cannot be opened: a damaged file, a lock held by another process, a port in use.
-
-    message: what happened to what, on one line. hint: what to do.
-    """
+    """A server or store cannot be opened, for example because its port is in use. `hint` says what to do."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)

@@ -33,11 +33,11 @@ def daemon_pod_spec(template: Mapping[str, Any], node: str = "") -> dict[str, An
     tolerations = list(spec.get("tolerations") or ())
     for key, effect in (*_TOLERATED, *((_TOLERATED_ON_HOST_NETWORK,) if spec.get("hostNetwork") else ())):
         ours = {"key": key, "operator": "Exists", "effect": effect}
-        place = next((at for at, one in enumerate(tolerations) if one.items() >= ours.items()), None)
-        if place is None:
+        index = next((at for at, each in enumerate(tolerations) if each.items() >= ours.items()), None)
+        if index is None:
             tolerations.append(ours)
         else:  # replace the toleration to drop its tolerationSeconds
-            tolerations[place] = ours
+            tolerations[index] = ours
     spec = spec | {"tolerations": tolerations}
     if node:
         affinity = spec.get("affinity") or {}

@@ -47,11 +47,10 @@ class TooOld(Exception):
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files: the CA of all members, this member's certificate (organization `knarr:masters`, with its address among
-    the names), and its key."""
+    """The PEM files of a member."""
 
-    ca: Path
-    certificate: Path
+    ca: Path  # the CA of all members
+    certificate: Path  # must have the organization `knarr:masters`, and the member's address among its names
     key: Path
 
 

@@ -43,7 +43,7 @@ def data_dir(function: Function) -> Function:
 
 
 def option_of(setting: Setting) -> Function:
-    """The flag of a setting. If it is not used, its value is None, or () for a list."""
+    """Build the click option for a setting. If the flag is not given, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
         items = tuple(item for each in given for item in split_items(each))

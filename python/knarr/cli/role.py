@@ -22,7 +22,7 @@ def run_role(name: str, start: Callable[[], None]) -> None:
     """Run `start` as a long-lived process: logs go to standard error, refusals are reported and raised again."""
     log_to_stderr()
     log = logging.getLogger(f"knarr.{name}")
-    # The core reports the exceptions of hooks through this, too.
+    # The core also reports the exceptions of Python hooks through sys.excepthook.
     sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
     log.info("starting")
     gc.set_threshold(*GC_THRESHOLDS)
@@ -36,7 +36,7 @@ def run_role(name: str, start: Callable[[], None]) -> None:
         notify.report_refusal(refusal)
         raise
     except OSError as cause:
-        if cause.errno in HINTS:  # others, such as a refused connection, may be gone after a retry
+        if cause.errno in HINTS:  # other errors, such as a refused connection, may be temporary
             notify.report_refusal(os_error_refusal(cause))
         raise
     finally:

@@ -26,8 +26,8 @@ class Store(Sink, Sized, Protocol):
 
 
 class Mirror:
-    """Keeps a store equal to a list. refresh: list again from time to time, because the store has cells such as `5m
-    ago`, which change without an event. options: those of Informer."""
+    """Keeps a store in sync with a resource. With `refresh` it also lists periodically, because cells such as `5m ago`
+    change without an event. `options` are passed to Informer."""
 
     def __init__(
         self,

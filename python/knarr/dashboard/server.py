@@ -49,7 +49,7 @@ _HEADERS: Final = {
 
 
 def _error_response(status: int, message: str, code: int | None = None) -> web.Response:
-    """An error response. code: that of the API server's response, or 0 if there was none."""
+    """Build an error response. `code` is the API server's status code, or 0 if it did not respond."""
     body = {"code": status if code is None else code, "message": message}
     return web.json_response(body, status=status, headers=_HEADERS)
 

@@ -94,7 +94,7 @@ class Rows:
         return revision
 
     def _apply_table(self, table: Object, items: list[Object], deleted: bool = False) -> None:
-        """Apply a Table response. items: the objects, in case the response is no Table."""
+        """Store the rows of a Table. If the response is not a Table, build the rows from `items`."""
         if table.get("kind") == "Table" and table.get("apiVersion", "").startswith("meta.k8s.io/"):
             self.columns = table.get("columnDefinitions") or self.columns
             rows = table.get("rows") or []
@@ -166,7 +166,7 @@ def _duration_sort_key(cell: str) -> tuple[float, str]:
 
 
 class Table:
-    """A live table. labels, fields: selectors, which the server applies."""
+    """A live table. The server applies the selectors `labels` and `fields`."""
 
     def __init__(self, http: HttpClient, kind: Served, namespace: str, labels: str, fields: str) -> None:
         self._rows = Rows()

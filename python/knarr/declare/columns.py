@@ -8,24 +8,18 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Column:
-    """One column: a dotted `path`, or a `cell` (a named function in rust/knarr-kinds), which may use a path.
-
-    type: string, integer, number, boolean or date.
-    priority: 0 always, 1 with `-o wide`.
-    default: shown if `path` is absent. A built-in kind's column without a description gets that of the field at `of`,
-    or else at `path`. The columns of custom kinds have a `json_path` instead.
-    """
+    """One table column. Its value comes from `path`, `cell` or `json_path`."""
 
     name: str
-    description: str = ""
-    path: str = ""
-    cell: str = ""
-    type: str = "string"
+    description: str = ""  # for a built-in kind, defaults to that of the field at `of`, or else at `path`
+    path: str = ""  # a dotted path
+    cell: str = ""  # a function in rust/knarr-kinds, which may use `path`
+    type: str = "string"  # string, integer, number, boolean or date
     format: str = ""
-    priority: int = 0
-    default: str = ""
+    priority: int = 0  # 1 shows the column only with `-o wide`
+    default: str = ""  # shown if `path` is absent
     of: str = ""
-    json_path: str = ""
+    json_path: str = ""  # for custom kinds
 
     def document(self) -> dict[str, Any]:
         """Return the column's JSON form. Raises ValueError if it has no path, cell or json_path."""

@@ -23,18 +23,13 @@ ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "up
 
 @dataclass(frozen=True)
 class TypeRules:
-    """The rules and defaults of a type, for every kind that contains it.
+    """The rules and defaults of a type, for every kind that contains it."""
 
-    name: the name that `apply` uses for the rules (`PodSpec`).
-    type: the type's full name in the table, required if there are defaults.
-    uses: the TypeRules that its rules apply, or that belong to types below it.
-    """
-
-    name: str
-    type: str = ""
+    name: str  # the name that `apply` uses, such as `PodSpec`
+    type: str = ""  # the type's full name in the table; required if there are defaults
     defaults: Nodes = ()
     rules: Nodes = ()
-    uses: tuple[TypeRules, ...] = ()
+    uses: tuple[TypeRules, ...] = ()  # the TypeRules that these rules apply, and those of nested types
 
     def walk(self) -> Iterator[TypeRules]:
         """Yield these rules and all rules that they use, directly or indirectly, without duplicates."""
@@ -56,33 +51,26 @@ class TypeRules:
 
 @dataclass(frozen=True)
 class Scale:
-    """The paths of the replica counts and the selector for the scale subresource. `labels` means that the selector is a
-    label map, not a LabelSelector."""
+    """The paths of the replica counts and the selector, for the scale subresource."""
 
     spec_replicas: str = "spec.replicas"
     status_replicas: str = "status.replicas"
     selector: str = "spec.selector"
-    labels: bool = False
+    labels: bool = False  # whether the selector is a label map instead of a LabelSelector
 
 
 @accepts_legacy_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Subresource:
-    """A subresource.
-    verbs: if empty, a built-in kind takes the verbs and body from Kubernetes' table.
-    body: the group, version and kind of the request body, if they differ from the parent's.
-    changes: the fields that an update may change, besides metadata. If empty, the status subresource may change the
-    status, and other subresources everything else.
-    prepare: steps that run before the `update` rules.
-    cold: whether a Python route serves the subresource instead of the core."""
+    """A subresource. Without `changes`, `status` may change the status, and other subresources everything else."""
 
     name: str
-    verbs: tuple[str, ...] = ()
-    body: tuple[str, str, str] | None = None
+    verbs: tuple[str, ...] = ()  # if empty, a built-in kind takes verbs and body from Kubernetes' table
+    body: tuple[str, str, str] | None = None  # the request's group, version and kind, if not the parent's
     update: Nodes = ()
-    changes: tuple[str, ...] = ()
-    prepare: Nodes = ()
-    cold: bool = False
+    changes: tuple[str, ...] = ()  # the fields that an update may change, besides metadata
+    prepare: Nodes = ()  # steps that run before the `update` rules
+    cold: bool = False  # whether a Python route serves it instead of the core
     scale: Scale | None = None
 
     def document(self) -> dict[str, Any]:
@@ -113,13 +101,12 @@ def status(*update: Node) -> Subresource:
 
 @dataclass(frozen=True)
 class Selectable:
-    """A field that field selectors can use. Its value comes from the first of `paths` that is set, or from `field` if
-    there are no paths. A `hidden` field is selectable only in other versions of the kind."""
+    """A field that field selectors can use."""
 
     field: str
-    paths: tuple[str, ...] = ()
+    paths: tuple[str, ...] = ()  # the value comes from the first path that is set; by default from `field`
     default: str = ""
-    hidden: bool = False
+    hidden: bool = False  # selectable only in other versions of the kind
 
     def document(self) -> dict[str, Any]:
         return {"field": self.field, "paths": list(self.paths), "default": self.default, "hidden": self.hidden}
@@ -127,31 +114,26 @@ class Selectable:
 
 @dataclass(frozen=True)
 class Storage:
-    """Declares that a kind is stored as another kind. `fields` lists renamed top-level fields as (served name, stored
-    name). `conversion` names a function in rust/knarr-kinds that converts all other differences."""
+    """Declares that a kind is stored as another kind."""
 
     group: str
     version: str
     plural: str
     kind: str
-    fields: tuple[tuple[str, str], ...] = ()
-    conversion: str = ""
+    fields: tuple[tuple[str, str], ...] = ()  # renamed top-level fields, as (served name, stored name)
+    conversion: str = ""  # a function in rust/knarr-kinds that converts all other differences
 
 
 @dataclass(frozen=True)
 class Custom:
-    """The schema of one version of a custom kind (`openAPIV3Schema`). All versions are added together.
-    stored: objects are stored in this version.
-    served: clients may use it.
-    defined_by: group, plural and name of the object that defines the kind; once that is being deleted, no more objects
-    are created.
-    webhook: converts between the versions (`spec.conversion.webhook`)."""
+    """One version of a custom kind. All versions are added together. No more objects are created once the defining
+    object is being deleted."""
 
-    schema: Mapping[str, Any]
-    stored: bool = True
-    served: bool = True
-    defined_by: tuple[str, str, str] | None = None
-    webhook: Mapping[str, Any] | None = None
+    schema: Mapping[str, Any]  # `openAPIV3Schema`
+    stored: bool = True  # whether objects are stored in this version
+    served: bool = True  # whether clients may use this version
+    defined_by: tuple[str, str, str] | None = None  # the group, plural and name of the defining object
+    webhook: Mapping[str, Any] | None = None  # `spec.conversion.webhook`
 
 
 def _substitute_kind(value: Any, kind: str) -> Any:
@@ -171,26 +153,9 @@ def _substitute_kind(value: Any, kind: str) -> Any:
 )  # fmt: skip
 @dataclass(frozen=True)
 class Kind:
-    """A complete kind. Most fit on one screen; docs/kinds.md explains each field. For a kind of Kubernetes, only the
-    group, version and name are needed: the rest of its identity, from `plural` to `singular`, is in the generated
-    tables.
-
-    The order, as in every file: identity, schema, defaults and types, rules on create, rules on update, status and
-    subresources, selectable fields, columns, hooks. `types` are the TypeRules that occur below it. Hooks are Python
-    callables by step (`validateCreate` ...). Only kinds with a hook ever take the GIL.
-
-    behavior: special code for writes and deletions of the objects, by its name in rust/knarr-kinds.
-    lifetime_seconds: the objects are deleted this long after their last change; 0: never.
-    returns_deleted: a delete returns the object (Kubernetes' ReturnDeletedObject).
-    protobuf: whether clients may send and receive the objects as protobuf.
-    creates: a create is forwarded to another kind's subresource (group, plural, subresource), and nothing is stored.
-    renewed: the path of a heartbeat timestamp. No rule may depend on it, except for the check of its format.
-    custom: the kind has a schema instead of a type.
-    deprecation: the warning for clients that use this version.
-
-    graceful and allocations are short for the behaviors `pod` (deletion with a grace period) and `service` (cluster IPs
-    and node ports are allocated). A kind has one behavior, so it cannot have both.
-    """
+    """The declaration of a kind; docs/kinds.md explains each field. A kind of Kubernetes needs only its group, version
+    and name, because the generated tables have the fields from `plural` to `singular`. Declarations give their fields
+    in the order below."""
 
     group: str
     version: str
@@ -203,7 +168,7 @@ class Kind:
     verbs: tuple[str, ...] = ALL_VERBS
     singular: str = ""
     description: str = ""
-    types: tuple[TypeRules, ...] = ()
+    types: tuple[TypeRules, ...] = ()  # the rules of the types that the kind contains
     defaults: Nodes = ()
     create: Nodes = ()
     update: Nodes = ()
@@ -216,24 +181,24 @@ class Kind:
     subresources: tuple[Subresource, ...] = ()
     selectable: tuple[Selectable, ...] = ()
     columns: tuple[Column, ...] = (NAME, AGE)
-    behavior: str = ""
-    lifetime_seconds: int = 0
-    returns_deleted: bool = False
-    protobuf: bool = True
-    creates: tuple[str, str, str] | None = None
+    behavior: str = ""  # code in rust/knarr-kinds for writes and deletions; a kind has at most one behavior
+    lifetime_seconds: int = 0  # objects are deleted this long after their last change; 0 means never
+    returns_deleted: bool = False  # whether a delete returns the object (Kubernetes' ReturnDeletedObject)
+    protobuf: bool = True  # whether clients may use protobuf
+    creates: tuple[str, str, str] | None = None  # forwards creates to this (group, plural, subresource)
     storage: Storage | None = None
     create_on_update: bool = False
     unconditional_update: bool = True
-    renewed: str = ""
+    renewed: str = ""  # the path of a heartbeat timestamp; rules may check only its format
     dependents: Dependents = "delete"
     delete_warning: str = ""
     virtual: bool = False
-    custom: Custom | None = None
-    deprecation: str = ""
+    custom: Custom | None = None  # the schema of a custom kind, which has no `type`
+    deprecation: str = ""  # the warning for clients that use this version
     list_kind: str = ""
-    hooks: Mapping[str, Callable[..., Any]] = field(default_factory=dict)
-    allocations: tuple[tuple[str, str], ...] = ()
-    graceful: bool = False
+    hooks: Mapping[str, Callable[..., Any]] = field(default_factory=dict)  # by step; only hooks take the GIL
+    allocations: tuple[tuple[str, str], ...] = ()  # selects the behavior `service`, which allocates IPs and ports
+    graceful: bool = False  # selects the behavior `pod`, which deletes with a grace period
 
     def _behavior_name(self) -> str:
         """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""

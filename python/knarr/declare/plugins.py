@@ -9,20 +9,14 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Plugin:
-    """A plugin of the core (rust/knarr-kinds), by its Kubernetes name.
-
-    resources: `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds.
-    order: plugins run from low to high.
-    reads: the objects that it reads besides the request, for documentation and for the table of endpoints.
-    optional: it runs only if the administrator enables it.
-    """
+    """A plugin of the core (rust/knarr-kinds), by its Kubernetes name."""
 
     name: str
-    order: int
-    resources: frozenset[str]
+    order: int  # plugins run from low to high
+    resources: frozenset[str]  # `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds
     settings: Mapping[str, Any] = field(default_factory=dict)
-    reads: tuple[str, ...] = ()
-    optional: bool = False
+    reads: tuple[str, ...] = ()  # the other resources that it reads, for the documentation
+    optional: bool = False  # whether the administrator must enable it
 
     def applies(self, group: str, plural: str, namespaced: bool) -> bool:
         return f"{group}/{plural}" in self.resources or ("*" in self.resources and namespaced)

@@ -27,7 +27,7 @@ _METRICS_APIS: Final = {
 async def check_autoscaler(inquiry: Inquiry, item: Object) -> Verdict:
     where, active = ref_of(item), condition(item, "ScalingActive")
     if not conditions_of(item):
-        severity = inquiry.waiting(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        severity = inquiry.severity(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
         text = f"no controller has processed {title(item)}"
         return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
     if unable := condition(item, "AbleToScale", "False"):

@@ -235,8 +235,8 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     inquiry, status, since = container.inquiry, container.status, running.get("startedAt")
     works = status.get("ready") and not container.is_init
     if last and has_restarted_recently(status, inquiry.now) and (last["exitCode"] or not container.is_init):
-        brief = seconds_or_zero(last.get("finishedAt")) - seconds_or_zero(last.get("startedAt")) < RECENT_SECONDS
-        if brief and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
+        ran_briefly = seconds_or_zero(last.get("finishedAt")) - seconds_or_zero(last.get("startedAt")) < RECENT_SECONDS
+        if ran_briefly and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
             return [await _termination_cause(container, last, "error")]
         causes = [await _termination_cause(container, last, "warning")]
     else:
@@ -246,17 +246,17 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     runs = f"in pod {name_of(container.pod)}, it has run for {inquiry.age(since)}"
     if container.is_init:
         hint = f"see what it waits for: {container.logs_command(previous=False)}"
-        severity = inquiry.waiting(since, START_SECONDS)
+        severity = inquiry.severity(since, START_SECONDS)
         cause = await container.cause(severity, "Initializing", f"{container} has not finished", runs, hint=hint)
         return [*causes, await container.add_log(cause, previous=False)]
     probe = "startup" if "startupProbe" in container.spec and not status.get("started") else "readiness"
     if (settings := container.spec.get(f"{probe}Probe")) is None:
         return causes
-    patience = _probe_seconds(settings)
+    grace_seconds = _probe_seconds(settings)
     if probe == "readiness" and "startupProbe" in container.spec:  # readiness probes wait for the startup probe
         has_failed = any(each.message.startswith("Readiness") for each in await container.events())
-        patience += 0 if has_failed else _probe_seconds(container.spec["startupProbe"])
-    if inquiry.waiting(since, patience) == "progressing":
+        grace_seconds += 0 if has_failed else _probe_seconds(container.spec["startupProbe"])
+    if inquiry.severity(since, grace_seconds) == "progressing":
         text = f"{container} has not passed its {probe} probe yet"
         cause = await container.cause("progressing", "Starting", text)
     else:

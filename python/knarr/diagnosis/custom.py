@@ -48,7 +48,7 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
         ):
             causes.append(inquiry.cause("error", "Condition", text, where, details, hint="see its controller's log"))
         elif type_ in _HEALTHY_CONDITIONS and status != "True":
-            severity = inquiry.waiting(each.get("lastTransitionTime"), START_SECONDS)
+            severity = inquiry.severity(each.get("lastTransitionTime"), START_SECONDS)
             causes.append(inquiry.cause(severity, "Condition", text, where, details))
         elif type_ in _SUMMARIES:
             good.append(f"{type_}=True")

@@ -44,7 +44,7 @@ async def check_deleted(inquiry: Inquiry, item: Object) -> Verdict:
 async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
     """One cause per pending finalizer. Objects of one kind that wait for the same finalizer share it."""
     deleted, namespace, causes = item["metadata"]["deletionTimestamp"], namespace_of(item), []
-    severity = inquiry.waiting(deleted, REACTION_SECONDS, "error")
+    severity = inquiry.severity(deleted, REACTION_SECONDS, "error")
     for finalizer in item["metadata"].get("finalizers") or ():
         group = item["apiVersion"].rpartition("/")[0]
         kind = f"{item['kind'].lower()}{'.' * bool(group)}{group}"
@@ -83,7 +83,7 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
     if not causes or (not has_error(causes) and any(messages[each] for each in _NAMESPACE_FAILURES[:3])):
         others = [each for each in at(namespace, "spec", "finalizers") or () if each != "kubernetes"]
         evidence = [*messages.values(), f"spec.finalizers has {format_names(others)}" if others else ""]
-        severity = inquiry.waiting(deleted, REACTION_SECONDS, "error" if any(evidence) else "unknown")
+        severity = inquiry.severity(deleted, REACTION_SECONDS, "error" if any(evidence) else "unknown")
         text = f"the deletion of namespace {name} has not finished"
         hint = "remove what remains" if any(evidence) else "check that the namespace controller runs"
         hint *= severity != "progressing"

@@ -39,7 +39,7 @@ class Cause:
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
     related: list[Cause] = field(default_factory=list)  # other causes that were found with that evidence
-    is_new: bool = True  # it was found for the first time, so it is worth a request for more evidence
+    is_new: bool = True  # False once it is found again; only a new cause is worth requests for more evidence
 
     def finding(self) -> Finding:
         affected = sorted(self.affected, key=lambda each: each.kind == "Pod")
@@ -61,24 +61,20 @@ class Verdict(NamedTuple):
 
     summary: str  # the object's state in a few words
     causes: Sequence[Cause] = ()
-    conclusive: bool = True  # if there is no cause, the object is healthy
+    conclusive: bool = True  # whether the absence of causes proves that the object is healthy
 
 
 Check = Callable[["Inquiry", Object], Awaitable[Verdict]]
 
 
 class Inquiry:
-    """The state of one diagnosis. now: seconds since 1970. examine: the check for any kind.
-
-    checked: the kind of each examined object, by uid. judged: the uids of owners whose check has decided which of their
-    Jobs and pods matter.
-    """
+    """The state of one diagnosis. `now` is a Unix time, and `examine` checks an object of any kind."""
 
     def __init__(self, reader: Reader, now: float, examine: Check) -> None:
         self.reader = reader
         self.now = now
-        self.checked: dict[str, str] = {}
-        self.judged: set[str] = set()
+        self.checked: dict[str, str] = {}  # the kind of each examined object, by uid
+        self.covered: set[str] = set()  # the uids of owners whose check covers their Jobs and pods
         self._examine = examine
         self._verdicts: dict[str, Verdict] = {}
         self._causes: dict[Hashable, Cause] = {}
@@ -129,7 +125,7 @@ class Inquiry:
         self._by_object.setdefault((reason, where), []).append(created)
         return created
 
-    def known(self, reason: str, where: ObjectRef) -> list[Cause]:
+    def known_causes(self, reason: str, where: ObjectRef) -> list[Cause]:
         """The causes with this reason that were found for an object so far."""
         return self._by_object.get((reason, where), [])
 
@@ -166,9 +162,9 @@ class Inquiry:
         """Format the age of a Unix time."""
         return f"{duration(max(self.now - seconds, 0))} ago"
 
-    def waiting(self, since: Any, patience: float, then: Severity = "unknown") -> Severity:
-        """The severity of a wait: `progressing` for the first `patience` seconds after `since`, later `then`."""
-        return "progressing" if self.seconds_since(since) < patience else then
+    def severity(self, since: Any, grace_seconds: float, then: Severity = "unknown") -> Severity:
+        """The severity of a wait: `progressing` for `grace_seconds` after `since`, and `then` afterwards."""
+        return "progressing" if self.seconds_since(since) < grace_seconds else then
 
 
 def has_error(causes: Iterable[Cause]) -> bool:

@@ -23,7 +23,7 @@ def _failure_condition(job: Object) -> Object:
 
 async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
     status, where = job.get("status") or {}, ref_of(job)
-    inquiry.judged.add(uid_of(job))
+    inquiry.covered.add(uid_of(job))
     if condition(job, "Complete", "True") or condition(job, "SuccessCriteriaMet", "True"):
         return Verdict("it has completed")
     if job["spec"].get("suspend") and not _failure_condition(job):
@@ -41,7 +41,7 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
         hint = command("knarr why pod/{} -n {}", failed[-1].name, where.namespace) if failed else ""
         causes.append(inquiry.cause("warning", "FailedPods", text, where, hint=hint))
     if pods is not None and not active and only_warnings(causes):
-        severity = inquiry.waiting(status.get("startTime") or job["metadata"]["creationTimestamp"], START_SECONDS)
+        severity = inquiry.severity(status.get("startTime") or job["metadata"]["creationTimestamp"], START_SECONDS)
         text = f"{title(job)} has not finished, and has no active pod"
         causes.append(inquiry.cause(severity, "Incomplete", text, where))
     counts = (f"{status.get(field, 0)} {field}" for field in ("active", "succeeded", "failed"))
@@ -72,7 +72,7 @@ async def _failure_causes(inquiry: Inquiry, job: Object, pods: list[Pod]) -> lis
 async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     status, where = item.get("status") or {}, ref_of(item)
     jobs = await inquiry.reader.grouped(JOBS, namespace_of(item), controller_uid, uid_of(item))
-    inquiry.judged.add(uid_of(item))
+    inquiry.covered.add(uid_of(item))
     jobs = sorted(jobs or (), key=lambda job: (job["metadata"]["creationTimestamp"], name_of(job)))
     finished = [job for job in jobs if condition(job, "Complete", "True") or _failure_condition(job)]
     active = [job for job in jobs if job not in finished]

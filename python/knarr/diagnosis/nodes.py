@@ -105,7 +105,7 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
             [inquiry.cause("error", "BudgetBroken", text, where, reason_and_message(allowed), hint=hint)],
         )
     if not status.get("observedGeneration"):
-        severity = inquiry.waiting(budget["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        severity = inquiry.severity(budget["metadata"]["creationTimestamp"], REACTION_SECONDS)
         text = f"no controller has processed {title(budget)}"
         return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
     if status.get("disruptionsAllowed"):

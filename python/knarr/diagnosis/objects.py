@@ -62,7 +62,7 @@ def conditions_of(item: Object) -> list[Object]:
 
 
 def condition(item: Object, type_: str, status: str = "") -> Object:
-    """The condition of this type; empty if there is none, or if it has another status than the given one."""
+    """Return the condition of this type, or {} if it is missing or does not have the given `status`."""
     found = at(item, "status", "conditions")
     for each in found if isinstance(found, list) else ():
         if isinstance(each, dict) and each.get("type") == type_ and "status" in each:
@@ -76,6 +76,6 @@ def reason_and_message(entry: Object) -> str:
 
 
 def is_outdated(item: Object, entry: Object | None = None) -> bool:
-    """Whether the status, or this condition of it, was written for an earlier spec."""
+    """Whether the status, or the condition `entry`, was written for an earlier generation."""
     observed = at(entry, "observedGeneration") or at(item, "status", "observedGeneration")
     return isinstance(observed, int) and observed < (item["metadata"].get("generation") or 0)

@@ -103,7 +103,7 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
     elif condition(pod, "ContainersReady", "True"):
         gates = [each["conditionType"] for each in pod["spec"].get("readinessGates") or ()]
         if closed := [gate for gate in gates if not condition(pod, gate, "True")]:
-            severity = inquiry.waiting(ready.get("lastTransitionTime"), START_SECONDS, "error")
+            severity = inquiry.severity(ready.get("lastTransitionTime"), START_SECONDS, "error")
             text, hint = f"the readiness gate {closed[0]} is not True", "check the controller that sets this condition"
             evidence = reason_and_message(condition(pod, closed[0]))
             return [inquiry.cause(severity, "ReadinessGate", text, where, evidence, hint=hint, identity=closed[0])]
@@ -114,7 +114,7 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
     since = ready.get("lastTransitionTime") or pod["metadata"]["creationTimestamp"]
     evidence = f"pod {name} on node {pod['spec']['nodeName']} has not been ready for {inquiry.age(since)}"
     latest = f"its last Event, {inquiry.ago(events[0].time)}: {events[0].message}" if events else ""
-    if inquiry.waiting(since, START_SECONDS) == "progressing":
+    if inquiry.severity(since, START_SECONDS) == "progressing":
         return [inquiry.cause("progressing", "Starting", "the pod is not ready yet", where, evidence, latest)]
     text, hint = "the pod is not ready, and no cause was found", "see the log of the node's agent or kubelet"
     return [inquiry.cause("unknown", "NotReady", text, where, evidence, latest, hint=hint)]
@@ -186,7 +186,7 @@ async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     if pod["spec"].get("nodeName") and (causes := await _node_causes(inquiry, pod)):
         causes[0].evidence.append("a deleted pod stays until its node confirms that it has stopped")
         return causes
-    if inquiry.waiting(metadata["deletionTimestamp"], REACTION_SECONDS) == "progressing":
+    if inquiry.severity(metadata["deletionTimestamp"], REACTION_SECONDS) == "progressing":
         evidence = f"pod {name} has a grace period of {metadata.get('deletionGracePeriodSeconds', 0)}s"
         return [inquiry.cause("progressing", "Terminating", "the pod is being stopped", where, evidence)]
     overdue = f"the grace period of pod {name} ended {inquiry.age(metadata['deletionTimestamp'])} ago"

@@ -38,7 +38,7 @@ _LOG_TIMEOUT_SECONDS: Final = 10.0
 _JSON: Final = "application/json"
 _METADATA: Final = "application/json;as=PartialObjectMetadata{};v=v1;g=meta.k8s.io,application/json"
 _LOG_IS_GONE: Final = "unable to retrieve container logs for "  # a kubelet sends this as the log, with status 200
-_MESSAGE_MAX: Final = 4096  # characters of an Event that are searched; anybody can write longer ones
+_MESSAGE_MAX: Final = 4096  # Event messages are shortened to this many characters, because anybody can write them
 
 
 class Event(NamedTuple):
@@ -52,8 +52,7 @@ class Event(NamedTuple):
 
 
 class Reader:
-    """Reads and caches objects. scope: the namespace being examined, "" for the whole cluster, or None for a single
-    object."""
+    """Reads and caches objects. `scope` is the examined namespace, "" for the cluster, or None for one object."""
 
     def __init__(self, http: HttpClient, now: float, scope: str | None) -> None:
         self.scope = scope
@@ -79,14 +78,14 @@ class Reader:
         ]
         return [*denied, *self._notes]
 
-    def note(self, gap: str) -> None:
+    def note_gap(self, gap: str) -> None:
         self._notes[gap] = None
 
     def take_budget(self, details: str) -> bool:
         """Count one costly request, and return whether it is within the limit. `details` describes its kind."""
         self._reads[details] += 1
         if self._reads[details] > _DETAILS_MAX:
-            self.note(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
+            self.note_gap(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
         return self._reads[details] <= _DETAILS_MAX
 
     def covers(self, namespace: str) -> bool:
@@ -103,7 +102,7 @@ class Reader:
         if isinstance(error, Forbidden):
             self._forbidden[verb, where][resource] = None
         else:
-            self.note(f"cannot {verb} {resource}{where}: {error.message}")
+            self.note_gap(f"cannot {verb} {resource}{where}: {error.message}")
 
     # ---- objects ----
 
@@ -116,18 +115,18 @@ class Reader:
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
-        """The object, MISSING, or None if unreadable. metadata: fetch only metadata. optional: report no failure."""
+        """Return the object, MISSING, or None if it is unreadable. With `optional`, a failure is not recorded."""
         if not is_safe_name(name) or (resource.namespaced and not is_safe_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
-        key, area = (resource, namespace, name, metadata), self._list_scope(resource, namespace)
+        key, scope = (resource, namespace, name, metadata), self._list_scope(resource, namespace)
         if key in self._objects:
             return self._objects[key]
-        self._reads[resource, area] += 1
+        self._reads[resource, scope] += 1
         may_list = metadata or resource not in (SECRETS, CONFIG_MAPS)
-        if may_list and self._reads[resource, area] > _SINGLE_READS_MAX:
-            await self._list(resource, area, "", metadata=metadata)
-        if (known := self._lists.get((resource, area, "", metadata))) is not None:
+        if may_list and self._reads[resource, scope] > _SINGLE_READS_MAX:
+            await self._list(resource, scope, "", metadata=metadata)
+        if (known := self._lists.get((resource, scope, "", metadata))) is not None:
             return known.get((namespace, name), MISSING)
         if self._reads[resource, namespace, Forbidden] > _SINGLE_READS_MAX:
             return None
@@ -145,47 +144,47 @@ class Reader:
 
     async def objects(self, resource: Resource, namespace: str = "", *, metadata: bool = False) -> list[Object] | None:
         """The objects of a namespace, or of all namespaces if it is ""."""
-        area = self._list_scope(resource, namespace)
-        if namespace and resource.namespaced and not area:
+        scope = self._list_scope(resource, namespace)
+        if namespace and resource.namespaced and not scope:
             return await self.grouped(resource, namespace, namespace_of, namespace)
-        found = await self._list(resource, area, "", metadata=metadata)
+        found = await self._list(resource, scope, "", metadata=metadata)
         return None if found is None else list(found.values())
 
     async def grouped(
         self, resource: Resource, namespace: str, key: Callable[[Object], str], value: str, labels: str = ""
     ) -> list[Object] | None:
-        """The objects of a namespace whose key has this value. labels: a selector that all of them match."""
-        area, labels = self._list_scope(resource, namespace), "" if self.covers(namespace) else labels
-        found = await self._list(resource, area, labels)
+        """The objects of a namespace for which `key` returns `value`. The selector `labels` only narrows the list."""
+        scope, labels = self._list_scope(resource, namespace), "" if self.covers(namespace) else labels
+        found = await self._list(resource, scope, labels)
         if found is None:
             return None
-        if (groups := self._groups.get((resource, area, labels, key))) is None:
-            groups = self._groups[resource, area, labels, key] = defaultdict(list)
+        if (groups := self._groups.get((resource, scope, labels, key))) is None:
+            groups = self._groups[resource, scope, labels, key] = defaultdict(list)
             for item in found.values():
                 groups[namespace_of(item), key(item)].append(item)
         return groups.get((namespace, value), [])
 
     async def _list(
-        self, resource: Resource, area: str, labels: str, *, metadata: bool = False
+        self, resource: Resource, scope: str, labels: str, *, metadata: bool = False
     ) -> dict[tuple[str, str], Object] | None:
-        key = (resource, area, labels, metadata)
+        key = (resource, scope, labels, metadata)
         if key not in self._lists:
             try:
-                items = self._iterate_items(resource, area, labels, "", metadata=metadata)
+                items = self._iterate_items(resource, scope, labels, "", metadata=metadata)
                 self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
             except ApiError as error:
                 self._lists[key] = None
-                self._record_failure(error, "list", resource.group_resource, area)
+                self._record_failure(error, "list", resource.group_resource, scope)
         return self._lists[key]
 
     async def _iterate_items(
-        self, resource: Resource, area: str, labels: str, fields: str, *, metadata: bool = False
+        self, resource: Resource, scope: str, labels: str, fields: str, *, metadata: bool = False
     ) -> AsyncIterator[Object]:
         query = {"limit": str(_PAGE), "labelSelector": labels, "fieldSelector": fields}
         accept = _METADATA.format("List") if metadata else _JSON
         while True:
             params = {name: value for name, value in query.items() if value}
-            page = json_loads(await self._http.request("GET", resource.path(area), params=params, accept=accept))
+            page = json_loads(await self._http.request("GET", resource.path(scope), params=params, accept=accept))
             for item in page.get("items") or ():
                 yield _drop_unused_fields(resource, item)
             query["continue"] = at(page, "metadata", "continue")
@@ -203,7 +202,7 @@ class Reader:
             else:
                 self._served = [each for each in found if each.preferred]
                 for failure in failures:
-                    self.note(f"the API {failure.partition(': ')[0]} is unavailable")
+                    self.note_gap(f"the API {failure.partition(': ')[0]} is unavailable")
         return self._served
 
     # ---- pods ----
@@ -222,17 +221,17 @@ class Reader:
         index = await self._pod_index("", "", "" if self.scope == "" else f"spec.nodeName={node}")
         return None if index is None else index.by_node.get(node, [])
 
-    async def _pod_index(self, area: str, labels: str = "", fields: str = "") -> PodIndex | None:
-        key = (area, labels, fields)
+    async def _pod_index(self, scope: str, labels: str = "", fields: str = "") -> PodIndex | None:
+        key = (scope, labels, fields)
         if key not in self._pods:
             index = PodIndex(self._now)
             try:
-                async for item in self._iterate_items(PODS, area, labels, fields):
+                async for item in self._iterate_items(PODS, scope, labels, fields):
                     index.add(item)
                 self._pods[key] = index
             except ApiError as error:
                 self._pods[key] = None
-                self._record_failure(error, "list", "pods" if area else "the pods of all namespaces", area)
+                self._record_failure(error, "list", "pods" if scope else "the pods of all namespaces", scope)
         return self._pods[key]
 
     # ---- Events ----
@@ -244,29 +243,29 @@ class Reader:
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_of(item)}")
         else:  # healthy pods have many Events, so only namespaces with an unhealthy one are read
-            area = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
-            found = await self._event_index(area, f"involvedObject.kind={kind}")
+            scope = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
+            found = await self._event_index(scope, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_of(item), [])
 
     async def events_of_deleted_pod(self, namespace: str, name: str) -> list[Event]:
         found = await self._event_index(namespace, f"involvedObject.kind=Pod,involvedObject.name={name}")
         return max((found or {}).values(), default=[])
 
-    async def _event_index(self, area: str, fields: str) -> dict[str, list[Event]] | None:
-        if (area, fields) not in self._events:
+    async def _event_index(self, scope: str, fields: str) -> dict[str, list[Event]] | None:
+        if (scope, fields) not in self._events:
             by_uid = defaultdict(list)
             try:
-                async for item in self._iterate_items(EVENTS, area, "", fields):
+                async for item in self._iterate_items(EVENTS, scope, "", fields):
                     by_uid[at(item, "involvedObject", "uid")].append((_summarize_event(item), _revision(item)))
             except ApiError as error:
-                self._events[area, fields] = None
-                self._record_failure(error, "list", "events", area)
+                self._events[scope, fields] = None
+                self._record_failure(error, "list", "events", scope)
             else:  # timestamps have whole seconds, so revisions break ties
-                self._events[area, fields] = {
+                self._events[scope, fields] = {
                     uid: [event for event, _ in sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)]
                     for uid, found in by_uid.items()
                 }
-        return self._events[area, fields]
+        return self._events[scope, fields]
 
     # ---- logs ----
 
@@ -290,7 +289,7 @@ class Reader:
         except ApiError as error:
             if isinstance(error, ConnectionFailed) or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 self._silent_nodes.add(node)
-                self.note(f"cannot read logs from node {node}: {error.message}")
+                self.note_gap(f"cannot read logs from node {node}: {error.message}")
                 return None
             problem = error.message
         else:
@@ -300,7 +299,7 @@ class Reader:
             problem = text
         if stored := await self.stored_log(namespace, pod=name, container=container):
             return stored
-        self.note(f"cannot read the log of container {container} of pod {name}: {problem}")
+        self.note_gap(f"cannot read the log of container {container} of pod {name}: {problem}")
         return None
 
     async def stored_log(

@@ -102,7 +102,7 @@ async def check_quota(inquiry: Inquiry, quota: Object) -> Verdict:
     full = [f"{name}: {used[name]} of {most}" for name, most in hard.items() if 0 < Quantity(most) <= used.get(name, 0)]
     if not full:
         return Verdict("it is not used up")
-    if known := inquiry.known("QuotaExceeded", ref_of(quota)):
+    if known := inquiry.known_causes("QuotaExceeded", ref_of(quota)):
         return Verdict("it is used up", known)
     text, hint = f"{title(quota)} is used up", "raise it before you add more"
     return Verdict(

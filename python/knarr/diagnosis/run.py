@@ -126,12 +126,12 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
     if resource == resources.PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = index.pods if index else ()
-        return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.judged or pod.deleted)
+        return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.covered or pod.deleted)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
-        is_judged = resource in (resources.REPLICA_SETS, resources.JOBS) and controller_uid(item) in inquiry.judged
-        if is_judged and "deletionTimestamp" not in item["metadata"]:
-            inquiry.judged.add(uid_of(item))
+        is_covered = resource in (resources.REPLICA_SETS, resources.JOBS) and controller_uid(item) in inquiry.covered
+        if is_covered and "deletionTimestamp" not in item["metadata"]:
+            inquiry.covered.add(uid_of(item))
         else:
             causes += (await inquiry.check(item)).causes
     return causes

@@ -53,7 +53,7 @@ class _CandidateNodes(NamedTuple):
 async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     spec, name, where = pod["spec"], name_of(pod), await inquiry.workload_of(pod)
     if gates := format_names(each["name"] for each in spec.get("schedulingGates") or ()):
-        severity = inquiry.waiting(pod["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        severity = inquiry.severity(pod["metadata"]["creationTimestamp"], REACTION_SECONDS)
         text, hint = f"the pod waits for the scheduling gate {gates}", "check the controller that removes the gate"
         return [inquiry.cause(severity, "SchedulingGated", text, where, hint=hint, identity=gates)]
     if causes := await _claim_causes(inquiry, pod):
@@ -61,7 +61,7 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     verdict = condition(pod, "PodScheduled", "False").get("message")
     if not verdict:
         created, scheduler = pod["metadata"]["creationTimestamp"], spec.get("schedulerName")
-        severity = inquiry.waiting(created, REACTION_SECONDS, "error")
+        severity = inquiry.severity(created, REACTION_SECONDS, "error")
         text = f"the scheduler {scheduler} has not placed the pod"
         evidence = f"pod {name} is {inquiry.age(created)} old"
         hint = "check that a scheduler of this name runs" * (severity == "error")

@@ -129,7 +129,9 @@ async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause
     if service["spec"].get("type") != "LoadBalancer" or at(service, "status", "loadBalancer", "ingress"):
         return []
     failure = next((each for each in await inquiry.reader.events(service) if each.warning), None)
-    severity = "error" if failure else inquiry.waiting(service["metadata"]["creationTimestamp"], START_SECONDS, "error")
+    severity = (
+        "error" if failure else inquiry.severity(service["metadata"]["creationTimestamp"], START_SECONDS, "error")
+    )
     evidence = f"{inquiry.ago(failure.time)}: {failure.message}" if failure else ""
     hint = "correct what its controller reports" if failure else "check that a load balancer controller serves it"
     text = f"{title(service)} has no external address"
@@ -178,7 +180,7 @@ async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
     if name := spec.get("ingressClassName"):
         is_missing = await inquiry.reader.get(INGRESS_CLASSES, name) is MISSING
         evidence = f"its IngressClass {name} does not exist" if is_missing else f"its IngressClass is {name}"
-    severity = inquiry.waiting(ingress["metadata"]["creationTimestamp"], REACTION_SECONDS)
+    severity = inquiry.severity(ingress["metadata"]["creationTimestamp"], REACTION_SECONDS)
     text = f"no ingress controller has given {title(ingress)} an address"
     hint = "check that one runs for its class; some work without publishing an address"
     return Verdict(summary, [*causes, inquiry.cause(severity, "NoAddress", text, ref_of(ingress), evidence, hint=hint)])

@@ -65,16 +65,16 @@ async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     provisioner = at(storage_class, "provisioner")
     if provisioner and provisioner != _NO_PROVISIONER:
         waits = f"it is {inquiry.age(created)} old, and waits for a volume from the provisioner {provisioner}"
-        severity = inquiry.waiting(created, START_SECONDS, "error")
+        severity = inquiry.severity(created, START_SECONDS, "error")
         hint = "check that this provisioner runs, and its log"
         return inquiry.cause(severity, "ClaimUnbound", text, where, waits, hint=hint)
     if volume or (class_name and storage_class is None):
-        return inquiry.cause(inquiry.waiting(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)
+        return inquiry.cause(inquiry.severity(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)
     is_certain = any(each.reason == "FailedBinding" or each.message.endswith(_NO_PROVISIONER) for each in events)
     needs = f"{at(spec, 'resources', 'requests', 'storage')}, {format_names(spec['accessModes'])}"
     source = f"its class {class_name} creates no volumes" if class_name else "it has no StorageClass"
     return inquiry.cause(
-        "error" if is_certain else inquiry.waiting(created, REACTION_SECONDS, "error"),
+        "error" if is_certain else inquiry.severity(created, REACTION_SECONDS, "error"),
         "ClaimUnbound",
         text,
         where,

@@ -29,12 +29,12 @@ def controller_uid(item: Object) -> str:
 
 
 async def pods_of(inquiry: Inquiry, item: Object, owners: set[str] | None) -> list[Pod] | None:
-    """The pods that a workload selects. owners: the uids of their controllers; None if they are unknown."""
+    """The pods that a workload selects. If `owners` is given, their controller must have one of these uids."""
     selector = at(item, "spec", "selector") or {}
     if item["kind"] == "ReplicationController":
         selector = {"matchLabels": selector}
     pods = await inquiry.reader.pods(namespace_of(item), selector)
-    inquiry.judged.add(uid_of(item))
+    inquiry.covered.add(uid_of(item))
     return pods if pods is None or owners is None else [pod for pod in pods if pod.owner in owners]
 
 
@@ -140,7 +140,7 @@ def _workload_verdict(inquiry: Inquiry, item: Object, summary: str, causes: list
     if not only_warnings(causes):
         return Verdict(summary, causes)
     if not at(item, "status", "observedGeneration"):
-        severity = inquiry.waiting(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        severity = inquiry.severity(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
         hint = "check that the controllers run" * (severity != "progressing")
         text = f"no controller has processed {title(item)}"
         causes.append(inquiry.cause(severity, "NotObserved", text, where, hint=hint))

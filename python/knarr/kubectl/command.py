@@ -1,4 +1,4 @@
-"""What a command is: its flags, its help, and the function that does it."""
+"""The definition of a command: its flags, its help, and the function that runs it."""
 
 from __future__ import annotations
 
@@ -11,19 +11,11 @@ from knarr.kubectl.session import Session
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command, as `COMMAND` of a file in commands/. The file's name is the command's (`api_resources.py` is
-    `api-resources`). A folder is a command with commands of its own, such as `rollout status`; its `__init__.py` has a
-    COMMAND, too.
+    """The `COMMAND` of a file in commands/, which names it: `api_resources.py` is `api-resources`. A folder is a
+    command with subcommands, such as `rollout status`, and has its `COMMAND` in `__init__.py`."""
 
-    usage: the words that follow the command.
-    help: the first sentence appears in the list of commands.
-    run: gets the session and the command line; it raises CommandError, ApiError or Exit. None: a folder that only has
-    commands.
-    aliases: other names for it.
-    """
-
-    usage: str
-    help: str
-    run: Callable[[Session, Line], None] | None
+    usage: str  # the arguments that follow the command
+    help: str  # the first sentence appears in the list of commands
+    run: Callable[[Session, Line], None] | None  # raises CommandError, ApiError or Exit; None for a mere group
     flags: tuple[Flag, ...] = ()
     aliases: tuple[str, ...] = ()

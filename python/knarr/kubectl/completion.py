@@ -1,4 +1,4 @@
-"""What may follow on a command line, for the shell's completion. The scripts of `completion` ask for it:
+"""Computes the candidates for shell completion. The scripts of `completion` request them like this:
 
     kubectl __complete get po           ->  pods, podtemplates, ...
     kubectl __complete get pods -n ''   ->  the names of all namespaces
@@ -48,7 +48,7 @@ _OBJECTS: Final = {
     **dict.fromkeys(("certificate approve", "certificate deny"), "certificatesigningrequests"),
     "create token": "serviceaccounts",
 }
-#: Commands about entries of the kubeconfig.
+#: The section of the kubeconfig whose entries each `config` command takes.
 _ENTRIES: Final = {
     **dict.fromkeys(("delete-context", "get-contexts", "rename-context", "set-context", "use-context"), "contexts"),
     **dict.fromkeys(("delete-cluster", "set-cluster"), "clusters"),
@@ -59,8 +59,7 @@ _ENTRIES: Final = {
 def complete(
     words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], make: Callable[[Line], Session]
 ) -> tuple[list[tuple[str, str]], bool]:
-    """The candidates for the last of `words`, and whether a file name may follow.
-    path: the command's name, such as `rollout`, `status`."""
+    """Return the candidates for the last of `words` in the command `path`, and whether a file name may follow."""
     *before, current = words
     flags = [*flags, *(each for each in GLOBAL if all(own.name != each.name for own in flags))]
     flag, prefix = _pending_flag(flags, before, current)

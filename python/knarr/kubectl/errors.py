@@ -8,7 +8,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed, Invalid, Unauthorized
 
-#: Reason and message for answers that have none, such as those of a proxy. Source: apimachinery `pkg/api/errors`.
+#: The reason and message for a response without a Status, as from a proxy. Source: apimachinery `pkg/api/errors`.
 _NO_STATUS: Final = {
     400: ("BadRequest", "the server rejected our request for an unknown reason"),
     404: ("NotFound", "the server could not find the requested resource"),
@@ -22,19 +22,19 @@ _NO_STATUS: Final = {
 
 
 class CommandError(Exception):
-    """The command cannot do what it was asked to. The message is printed behind `error: `."""
+    """The command failed. The message is printed after `error: `."""
 
 
 class UsageError(CommandError):
-    """The command line makes no sense."""
+    """The command line is invalid."""
 
 
 class UnprefixedError(CommandError):
-    """kubectl reports it without `error: `."""
+    """An error that is printed without the prefix `error: `."""
 
 
 class Exit(Exception):
-    """Ends the command with this exit code. Everything that there is to say has been printed."""
+    """Ends the command with an exit code, without printing a message."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
@@ -74,9 +74,9 @@ def format_for_user(error: Exception) -> str:
         return "".join(f"{_format_error(each)}\n" for each in error.errors)
     if isinstance(error, Invalid):
         return _format_invalid(error)
-    said = _format_error(error)
-    prefixed = isinstance(error, ApiError | UnprefixedError) or said.startswith("error: ")
-    return said if prefixed else f"error: {said}"
+    text = _format_error(error)
+    prefixed = isinstance(error, ApiError | UnprefixedError) or text.startswith("error: ")
+    return text if prefixed else f"error: {text}"
 
 
 def _format_error(error: Exception) -> str:
@@ -111,11 +111,11 @@ def _format_invalid(error: Invalid) -> str:
     if not details:
         return f"The request is invalid: {error.message}" if error.message else "The request is invalid"
     causes = list(dict.fromkeys(f"{each.get('field', '')}: {each.get('message', '')}" for each in error.causes()))
-    said = "The request is invalid"
+    text = "The request is invalid"
     if details.get("kind") or details.get("name"):
-        said = f'The {details.get("kind", "")} "{details.get("name", "")}" is invalid'
+        text = f'The {details.get("kind", "")} "{details.get("name", "")}" is invalid'
     elif error.message and not causes:
-        said += f": {error.message}"
+        text += f": {error.message}"
     if len(causes) > 1:
-        return "\n".join([f"{said}: ", *(f"* {cause}" for cause in causes)])
-    return ": ".join([said, *causes])
+        return "\n".join([f"{text}: ", *(f"* {cause}" for cause in causes)])
+    return ": ".join([text, *causes])

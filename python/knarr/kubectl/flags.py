@@ -20,24 +20,17 @@ _FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
 
 @dataclass(frozen=True, slots=True)
 class Flag:
-    """One flag.
-
-    default: its type says how a value is read: str, bool, int, float (a duration in seconds, given as `1m30s`), or a
-    tuple of str, for which the flag may be repeated.
-    commas: one value of such a flag may have several parts.
-    bare: the value if the flag has none (`--cascade`); then a value must follow a `=`. A bool's is True.
-    required: the command refuses to run without it.
-    unsupported: why any value but the default is rejected.
-    """
+    """A flag. The type of `default` selects how values are parsed: a float is a duration in seconds, given as `1m30s`,
+    and a tuple lets the flag be repeated."""
 
     name: str
     help: str
     default: str | bool | int | float | tuple[str, ...] = ""
     short: str = ""
-    commas: bool = False
-    bare: str | bool | None = None
+    commas: bool = False  # whether each value of a repeatable flag is split at commas
+    bare: str | bool | None = None  # the value of `--flag` alone; other values then need a `=`
     required: bool = False
-    unsupported: str = ""
+    unsupported: str = ""  # if set, the reason for rejecting any value but the default
 
     @property
     def value_is_optional(self) -> bool:
@@ -94,7 +87,7 @@ class Flags:
         return copy
 
     def value_of(self, flag: Flag) -> Any:
-        """The value of this very flag; its default if the command has another flag of that name instead."""
+        """The flag's value, or its default if a command's own flag with the same name hides it."""
         return self._values[flag.name] if self._declared.get(flag.name) is flag else flag.default
 
     def is_given(self, name: str) -> bool:
@@ -131,7 +124,7 @@ class Line:
         return [] if self.dash is None else self.words[self.dash :]
 
     def usage_error(self, why: str) -> UsageError:
-        """The error for a line that makes no sense. It points to the command's help."""
+        """Build the error for an invalid command line. It points to the command's help."""
         return UsageError(f"{why}\nSee '{self.command} -h' for help and examples")
 
     def check_required(self, flags: Iterable[Flag]) -> None:
@@ -142,8 +135,8 @@ class Line:
 
 
 def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> Line:
-    """Parse a command line. command: as the user called it (`kubectl get`), for messages. Of two flags with one name,
-    the first counts. Raises UsageError."""
+    """Parse the arguments of a `command` such as `kubectl get`. If two flags have the same name, the first is used.
+    Raises UsageError."""
     long: dict[str, Flag] = {}
     for flag in flags:
         long.setdefault(flag.name, flag)
@@ -154,7 +147,7 @@ def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> L
     def fail(why: str) -> UsageError:
         return UsageError(f"{why}\nSee '{command} --help' for usage.")
 
-    def take(flag: Flag, text: str | None, missing: str) -> None:
+    def set_flag(flag: Flag, text: str | None, missing: str) -> None:
         if text is None and flag.value_is_optional:
             text = "true" if flag.bare is None else str(flag.bare)
         elif text is None:
@@ -176,7 +169,7 @@ def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> L
             known = long.get(name.replace("_", "-"))
             if known is None:
                 raise fail(f"unknown flag: --{name}")
-            take(known, text if equals else None, f"--{name}")
+            set_flag(known, text if equals else None, f"--{name}")
         elif word.startswith("-") and word != "-":
             letters = word[1:]
             while letters:
@@ -185,12 +178,12 @@ def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> L
                 if known is None:
                     raise fail(f"unknown shorthand flag: {letter!r} in {word}")
                 if letters.startswith("="):
-                    take(known, letters[1:], "")
+                    set_flag(known, letters[1:], "")
                     break
                 if letters and not known.value_is_optional:
-                    take(known, letters, "")
+                    set_flag(known, letters, "")
                     break
-                take(known, None, f"{letter!r} in {word}")
+                set_flag(known, None, f"{letter!r} in {word}")
         else:
             words.append(word)
     return Line(values, words, command=command)

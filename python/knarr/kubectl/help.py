@@ -114,7 +114,7 @@ _DISTANCE_MAX: Final = 2
 
 
 def format_help(path: Sequence[str], command: Command | None, subcommands: Mapping[str, str]) -> str:
-    """The help text. path: the program and the command's words. command None: the help of the program."""
+    """Build the help of a command, or of the program if `command` is None. `path` starts with the program's name."""
     called = " ".join(path)
     parts = [command.help if command else "kubectl's commands, for any Kubernetes cluster."]
     if examples := EXAMPLES.get(" ".join(path[1:])):

@@ -37,10 +37,10 @@ class Alias(NamedTuple):
 
 
 class Preferences(NamedTuple):
-    """The contents of a kuberc. defaults: commands with their options."""
+    """The contents of a kuberc."""
 
     aliases: Mapping[str, Alias] = {}
-    defaults: Sequence[tuple[str, Options]] = ()
+    defaults: Sequence[tuple[str, Options]] = ()  # commands, each with its default flags
 
 
 def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:

@@ -66,8 +66,8 @@ def is_alias(arguments: Sequence[str]) -> bool:
 def main(
     arguments: Sequence[str], program: str, fallback: Fallback = None, others: Mapping[str, str] | None = None
 ) -> int:
-    """Run a command line. program: how the user has called it. fallback: for users who have no kubeconfig. others:
-    the program's other commands and their help, for completion. Returns the exit code."""
+    """Run a command line, and return the exit code. `program` is the name that the user typed. `fallback` finds a
+    kubeconfig if the user has none. `others` maps the program's other commands to their help, for completion."""
     try:
         if arguments and arguments[0] == _COMPLETE:
             _complete(list(arguments[1:]), program, fallback, others or {})
@@ -85,8 +85,8 @@ def main(
         return 128 + signal.SIGINT
     except (CommandError, InputError, ApiError, ConfigError, AggregateError, OSError) as error:
         sys.stdout.flush()
-        said = format_for_user(error)
-        print(said, end="" if said.endswith("\n") else "\n", file=sys.stderr)
+        text = format_for_user(error)
+        print(text, end="" if text.endswith("\n") else "\n", file=sys.stderr)
         return 1
 
 
@@ -129,7 +129,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
 
 
 def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kuberc.Alias | None:
-    """Replace an alias in the arguments by what it stands for. No alias hides a command."""
+    """Expand an alias in the arguments, in place. A command takes precedence over an alias."""
     at = _command_index(arguments, commands) if preferences.aliases else None
     if at is None or arguments[at] in names() or (alias := preferences.aliases.get(arguments[at])) is None:
         return None
@@ -151,8 +151,8 @@ def _default_options(preferences: kuberc.Preferences, path: list[str]) -> kuberc
 
 
 def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType | None]:
-    """Take the words of the command out of the arguments: `rollout`, `status`. Also returns the package with its own
-    commands, if it may have some."""
+    """Remove the command's words, such as `rollout status`, from the arguments. Returns these words, the command, and
+    the package of its subcommands, if any."""
     package: ModuleType | None = commands
     path, command = list[str](), None
     while (
@@ -169,7 +169,7 @@ def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, Modul
 
 
 def _complete(arguments: list[str], program: str, fallback: Fallback, others: Mapping[str, str]) -> None:
-    """Print what may follow. The last word is not complete yet."""
+    """Print the completions of the last argument."""
     from knarr.kubectl.completion import complete, format_candidates
 
     *before, current = arguments or [""]
@@ -230,8 +230,8 @@ def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageEr
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
     near = sorted(suggestions(word, names(package)), key=KUBECTL_ORDER.index)
     hint = "".join(f"\n\t{name}" for name in near)
-    said = f'unknown command "{word}" for "{" ".join(path)}"'
-    return UsageError(f"{said}\n\nDid you mean this?{hint}\n" if near else said)
+    message = f'unknown command "{word}" for "{" ".join(path)}"'
+    return UsageError(f"{message}\n\nDid you mean this?{hint}\n" if near else message)
 
 
 def _print_help(path: list[str], command: Command | None, package: ModuleType | None) -> None:

@@ -67,17 +67,17 @@ GLOBAL: Final = (
 _GLOBAL_BY_NAME: Final = {flag.name: flag for flag in GLOBAL}
 
 
-#: Returns a kubeconfig that may be missing.
+#: Returns the path of a kubeconfig for users who have none. The file may not exist.
 Fallback = Callable[[], Path] | None
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where an object is, or where objects are searched. namespace "": the whole cluster. name "": all of them."""
+    """The location of an object, or of a collection, in the API."""
 
     served: Served
-    namespace: str = ""
-    name: str = ""
+    namespace: str = ""  # "" for the whole cluster
+    name: str = ""  # "" for the collection
 
     def path(self, subresource: str = "") -> str:
         return self.served.resource.path(self.namespace, self.name, subresource)
@@ -89,8 +89,7 @@ class Place:
 
 
 class Session:
-    """The context of one command. program: the command that the user has typed (`kubectl`). fallback: for users who
-    have no kubeconfig."""
+    """The context of one command. `program` is the name that the user typed, such as `kubectl`."""
 
     def __init__(self, flags: Flags, program: str, fallback: Fallback = None) -> None:
         self.flags = flags
@@ -184,7 +183,7 @@ class Session:
         return client
 
     def client(self, wire: Wire | None = None) -> HttpClient:
-        """A new client. wire None: for commands that do several things at once, with asyncio."""
+        """Create a client. Without a `wire` it uses asyncio, for commands that send concurrent requests."""
         client = HttpClient(self.connection, user_agent="kubectl/v1.34 (knarr)", field_manager="kubectl", wire=wire)
         if self._global_flag("v") >= _REQUEST_LOG_LEVEL:
             from knarr.kubectl.request_log import RequestLog
@@ -220,7 +219,7 @@ class Session:
         accept: str = JSON,
         content_type: str = JSON,
     ) -> Any:
-        """Send a request, and read the JSON that comes back. body: a value, or bytes. Raises ApiError."""
+        """Send a request and decode the JSON response. `body` is a JSON value or bytes. Raises ApiError."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         params = {key: value for key, value in (params or {}).items() if value}
         http = self.http
@@ -244,11 +243,11 @@ class Session:
 
     def patch(self, path: str, how: str, body: Any, params: Params | None = None) -> Object:
         """Send a patch. how: json, merge, strategic or apply."""
-        answer: Object = self.ask("PATCH", path, params, body, content_type=PATCH_TYPES[how])
-        return answer
+        response: Object = self.ask("PATCH", path, params, body, content_type=PATCH_TYPES[how])
+        return response
 
     def lines(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[bytes]:
-        """The lines of a response that arrives over time, without their ends."""
+        """Yield the lines of a streamed response, without their newlines."""
         return each(lines(self.http.stream(path, params=params, accept=accept)))
 
     def changes(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[tuple[str, Object]]:

@@ -58,9 +58,8 @@ def _local_addresses(proc: Path) -> set[str]:
 
 
 def connection_budget(nodes: int, watches: int, others: int) -> int:
-    """How many connections the nodes may use: one each or, if not enough files may be open, fewer shared ones. watches:
-    per node. others: additional watches. Raises the limit of open files as far as possible, and Refusal if that is not
-    enough."""
+    """Return how many connections the nodes may use: one each, or fewer if the open-file limit is low. Each node holds
+    `watches`, and the run holds `others` more. Raises the limit if possible, and Refusal if it stays too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
     needed = _RESERVED_FILES + least + others // _STREAMS_PER_CONNECTION
@@ -91,12 +90,11 @@ class Usage:
         return time.monotonic(), time.process_time(), busy / os.sysconf("SC_CLK_TCK")
 
     def summarize(self) -> dict[str, Any]:
-        """The usage so far. cores: how many the harness used; share: its part of the CPU time on this machine; tired:
-        no core was free, so latencies include delays of the harness."""
+        """Summarize the CPU usage so far."""
         wall, own, machine = (now - then for now, then in zip(self._sample(), self._began, strict=True))
         return {
-            "cores": round(own / wall, 2),
+            "cores": round(own / wall, 2),  # used by the harness
             "of": os.cpu_count(),
-            "share": round(min(1.0, own / max(machine, own, 0.01)), 2),
-            "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),
+            "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # of all CPU time used on this machine
+            "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),  # no core was free
         }

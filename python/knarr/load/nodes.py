@@ -65,27 +65,19 @@ _PLATFORM: Final = {
 
 
 class HollowNodes:
-    """A set of simulated nodes.
-    client: provides the server and user.
-    prefix: of the nodes' names.
-    pod_start: seconds from a pod's binding until it is Ready.
-    renewal: seconds between two renewals of a Lease.
-    watches: per node, including the one for its pods.
-    connections: for all nodes, which share them if there are more nodes.
-    labels: for Nodes and Leases.
-    agent: they have the watches of knarr's agent instead, and pod ranges."""
+    """A set of simulated nodes, which connect to the server of `client`, as its user."""
 
     def __init__(
         self,
         client: HttpClient,
         *,
-        prefix: str = "node-",
-        pod_start: float = 0.0,
-        renewal: float = 10.0,
-        watches: int = 1,
-        connections: int = 8,
-        labels: Mapping[str, str] | None = None,
-        agent: bool = False,
+        prefix: str = "node-",  # of the nodes' names
+        pod_start: float = 0.0,  # seconds from a pod's binding until it is Ready
+        renewal: float = 10.0,  # seconds between two renewals of a Lease
+        watches: int = 1,  # per node, including the watch of its pods
+        connections: int = 8,  # in total; nodes share them
+        labels: Mapping[str, str] | None = None,  # for Nodes and Leases
+        agent: bool = False,  # use the watches of knarr's agent, and get pod ranges
     ) -> None:
         self._agent = agent
         self.prefix = prefix
@@ -177,6 +169,6 @@ def _default_node(name: str, labels: Mapping[str, str]) -> Object:
             "capacity": {"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"},
             "addresses": [{"type": "Hostname", "address": name}],
             "conditions": [{"type": "Ready", "lastTransitionTime": now, "lastHeartbeatTime": now} | good],
-            "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # so that its metrics are what annotations say
+            "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # its metrics then come from annotations
         },
     }

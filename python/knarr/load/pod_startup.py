@@ -13,19 +13,19 @@ _LATE_SECONDS: Final = 5.0  # seconds; a pod that has waited for less than this 
 
 
 class StartupTracker:
-    """The time until a pod is Ready. It starts when its creation is sent or, if a controller creates it, when the watch
-    first shows it. given: the configured start time of hollow nodes in seconds, which is subtracted."""
+    """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. The time starts when the create
+    request is sent or, for a controller's pod, when the watch first shows it."""
 
-    def __init__(self, track: _core.Track, recorder: Recorder, given: float) -> None:
+    def __init__(self, track: _core.Track, recorder: Recorder, start_delay: float) -> None:
         self._track = track
         self._recorder = recorder
-        self._given = given
+        self._start_delay = start_delay
         self._sent: dict[str, float] = {}  # from time.monotonic(), like all times here
         # Pods that the watch showed before their create request returned. None means already deleted.
         self._early: dict[str, float | None] = {}
 
-    def created(self, key: str, at: float) -> None:
-        """Record a pod's creation. key: NAMESPACE/NAME. at: when the creation was sent."""
+    def record_creation(self, key: str, at: float) -> None:
+        """Record when the create request for the pod `NAMESPACE/NAME` was sent."""
         if key not in self._early:
             self._sent[key] = at
         elif (ready := self._early.pop(key)) is not None:
@@ -42,9 +42,9 @@ class StartupTracker:
                 self._record_startup(began, now - ready)
 
     def end(self) -> int:
-        """The run ends: pods that have waited too long count as failed. Returns how many are still waiting."""
+        """Count pods that have waited too long as failed. Returns how many are still waiting."""
         self.poll()
-        late = time.monotonic() - _LATE_SECONDS - self._given
+        late = time.monotonic() - _LATE_SECONDS - self._start_delay
         waiting = [time.monotonic() - shown for _, owned, shown in self._track.waiting() if owned]
         for began in [*self._sent.values(), *waiting]:
             if began < late:
@@ -52,4 +52,4 @@ class StartupTracker:
         return len(self._sent) + len(waiting)
 
     def _record_startup(self, began: float, ready: float) -> None:
-        self._recorder.add(_START, began, max(0.0, ready - began - self._given))
+        self._recorder.add(_START, began, max(0.0, ready - began - self._start_delay))

@@ -184,25 +184,25 @@ class ProcessMeter:
     """CPU time and memory of processes during a run."""
 
     def __init__(self, began: float) -> None:
-        """began: from time.monotonic()."""
+        """`began` is the monotonic time at which the run started."""
         self._began = began
         self._last: dict[int, tuple[float, float]] = {}
         self._rows: dict[RoleProcess, dict[str, Any]] = {}
 
     def sample(self, processes: Iterable[RoleProcess]) -> bool:
         """Record the current values. Returns whether all processes are alive."""
-        now, whole = time.monotonic(), True
+        now, all_alive = time.monotonic(), True
         for each in processes:
             try:
                 fields = (_PROC / str(each.pid) / "stat").read_text().rpartition(")")[2].split()
             except OSError:
-                whole = False
+                all_alive = False
                 continue
             self.add(each, now, (int(fields[11]) + int(fields[12])) / _TICKS, int(fields[21]) * _PAGE)
-        return whole
+        return all_alive
 
     def add(self, process: RoleProcess, now: float, cpu: float, memory: int) -> None:
-        """Record a sample. cpu: seconds used since the start. memory: resident bytes."""
+        """Record a process's total CPU seconds and its resident bytes."""
         row = self._rows.setdefault(process, {"cpu_seconds": 0.0, "memory_mib": 0.0, "seconds": []})
         before, used = self._last.get(process.pid, (now, cpu))
         self._last[process.pid] = (now, cpu)

@@ -58,13 +58,13 @@ async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
 async def _delete_until_gone(
     client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Reporter
 ) -> None:
-    answered = moved = told = time.monotonic()
+    responded_at = progressed_at = reported_at = time.monotonic()
     pods = steps.track(PODS)
     before = (0, 0)
     while True:
         try:
             left = await _delete_matching(client, steps.selector, resource, namespace)
-            answered = time.monotonic()
+            responded_at = time.monotonic()
             if not left:
                 return
             why = f"{left} {resource.plural} are still there"
@@ -72,15 +72,15 @@ async def _delete_until_gone(
             left, why = -1, error.message
         now = time.monotonic()
         if (left, pods.there) != before:
-            before, moved = (left, pods.there), now
-        if now - moved > _STALL_SECONDS_MAX or now - answered > _OUTAGE_SECONDS_MAX:
+            before, progressed_at = (left, pods.there), now
+        if now - progressed_at > _STALL_SECONDS_MAX or now - responded_at > _OUTAGE_SECONDS_MAX:
             raise Refusal(
                 f"the objects of this run could not be removed: {why}",
                 f"run this later: kubectl delete namespaces,nodes -l {steps.selector}; "
                 f"kubectl delete leases -n {_LEASE_NAMESPACE} -l {steps.selector}",
             )
-        if now - told > _PROGRESS_SECONDS:
-            told = now
+        if now - reported_at > _PROGRESS_SECONDS:
+            reported_at = now
             say(f"removing: {why}, {pods.there} pods in all")
         await asyncio.sleep(_POLL_SECONDS)
 
@@ -90,9 +90,9 @@ async def _delete_matching(client: HttpClient, selector: str, resource: Resource
     found = await client.list(resource, namespace, label_selector=selector)
     items = found.get("items") or []
     fresh = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]
-    for some in range(0, len(fresh), _CONCURRENCY):
+    for start in range(0, len(fresh), _CONCURRENCY):
         await asyncio.gather(
-            *(_delete(client, resource, name, namespace) for name in fresh[some : some + _CONCURRENCY])
+            *(_delete(client, resource, name, namespace) for name in fresh[start : start + _CONCURRENCY])
         )
     return len(items)
 

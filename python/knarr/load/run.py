@@ -43,27 +43,29 @@ _PROGRESS_SECONDS: Final = 2.0
 
 
 async def run(
-    scenario: Scenario, connection: Connection, say: Reporter, show: Callable[[Result], None], elsewhere: bool = False
+    scenario: Scenario,
+    connection: Connection,
+    say: Reporter,
+    show: Callable[[Result], None],
+    allow_remote: bool = False,
 ) -> None:
-    """Run a scenario. show: called with the result, in the form of `-o json`, before the run's objects are removed,
-    also if a step after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end
-    the run early. elsewhere: hollow nodes may also use masters on other machines."""
+    """Run a scenario. `show` gets the result before the run's objects are removed, even if a later step has failed.
+    With `allow_remote`, hollow nodes may use masters on other machines. SIGINT and SIGTERM end the run early. Raises
+    Refusal after everything is removed."""
     watches = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
-    shared = connection_budget(scenario.nodes, scenario.watches, watches)
+    connections = connection_budget(scenario.nodes, scenario.watches, watches)
     async with HttpClient(connection, user_agent="knarr-load") as client:
-        masters = await with_all_masters(client, connection, elsewhere) if scenario.nodes else connection
+        masters = await with_all_masters(client, connection, allow_remote) if scenario.nodes else connection
         if masters is not connection:
             say(f"the nodes use {len(masters.servers)} masters")
-        async with HttpClient(masters, user_agent="knarr-load") as of_nodes:
-            await _Run(scenario, client, of_nodes, shared, say).execute(show)
+        async with HttpClient(masters, user_agent="knarr-load") as node_client:
+            await _Run(scenario, client, node_client, connections, say).execute(show)
 
 
 class _Run:
     def __init__(
-        self, scenario: Scenario, client: HttpClient, of_nodes: HttpClient, shared: int, say: Reporter
+        self, scenario: Scenario, client: HttpClient, node_client: HttpClient, connections: int, say: Reporter
     ) -> None:
-        """The state of one run. of_nodes: the client of the hollow nodes. shared: the number of connections for all
-        nodes."""
         self._scenario = scenario
         self._client = client
         self._say = say
@@ -74,16 +76,16 @@ class _Run:
         self._namespaces = [f"{base}-{n}" if several else base for n in range(scenario.namespaces)]
         self._labels = {LABEL: self._id}
         self._metadata = merged(given, {"labels": self._labels})
-        self._shared = shared
+        self._connections = connections
         self._nodes: HollowNodes | None = None
         if scenario.nodes:
             self._nodes = HollowNodes(
-                of_nodes,
+                node_client,
                 prefix=f"load-{self._id}-",
                 pod_start=scenario.pod_start,
                 renewal=scenario.renewal,
                 watches=scenario.watches,
-                connections=shared,
+                connections=connections,
                 labels=self._labels,
                 agent=scenario.profile == "agent",
             )
@@ -114,7 +116,7 @@ class _Run:
             figures = self._node_statistics()
             await watcher.stop()
             await steps.stop()
-            if watcher.started and (failure is None or isinstance(failure, WaitTimeout) or steps.moments):
+            if watcher.started and (failure is None or isinstance(failure, WaitTimeout) or steps.finished_steps):
                 result = self._result(watcher, INTERRUPTED if work.cancelled() else str(failure or ""))
                 result |= {"version": version, "began": format_time(began), "seconds": round(seconds, 2)}
                 show(result | figures | {"harness": harness})
@@ -142,7 +144,7 @@ class _Run:
         return {
             "nodes": nodes.count,
             "ready": ready,
-            "connections": self._shared,
+            "connections": self._connections,
             "watching": nodes.running.watching,
         }
 
@@ -158,7 +160,7 @@ class _Run:
             "calls": rows,
             "served": judged,
             "processes": watcher.processes(),
-            "steps": steps.moments,
+            "steps": steps.finished_steps,
             "faults": [each | {"gap": steps.recorder.gap(each["at"])} for each in steps.faults],
             "changes": steps.changes,
             "unstarted": steps.unstarted,
@@ -170,8 +172,8 @@ class _Run:
     async def _fetch_version(self) -> str:
         server = self._client.connection.servers[0]
         try:
-            answer: Object = json.loads(await self._client.request("GET", "/version", timeout_seconds=10))
-            return str(answer["gitVersion"])
+            response: Object = json.loads(await self._client.request("GET", "/version", timeout_seconds=10))
+            return str(response["gitVersion"])
         except ConnectionFailed as error:
             hint = "start the server, or name another kubeconfig with --kubeconfig"
             raise Refusal(f"no server responds at {server}: {error.message}", hint) from None
@@ -214,7 +216,7 @@ class _Run:
     # ---- the run ----
 
     async def _run_scenario(self, watcher: Watcher) -> None:
-        telling = asyncio.create_task(self._report_progress())
+        reporter = asyncio.create_task(self._report_progress())
         try:
             try:
                 await self._prepare()
@@ -224,11 +226,11 @@ class _Run:
                 ) from None
             await watcher.start()
             for step in self._scenario.steps:
-                await self._steps.do(step)
+                await self._steps.run_step(step)
             if self._scenario.script is not None:
                 await self._run_script(self._scenario.script)
         finally:
-            telling.cancel()
+            reporter.cancel()
 
     async def _run_script(self, script: Callable[[Load], Awaitable[None]]) -> None:
         async with Client(self._client.connection, namespace=self._namespaces[0]) as client:
@@ -289,13 +291,13 @@ class _Run:
         self, what: str, total: int, done: Callable[[], int], work: asyncio.Task[Any] | None = None
     ) -> None:
         """Return when `done` reaches the total, or `work` has ended. Raises Refusal if there is no more progress."""
-        moved = time.monotonic()
+        progressed_at = time.monotonic()
         with self._steps.showing(Progress(what, total)) as progress:
             while progress.done < total and not (work is not None and work.done()):
                 await asyncio.sleep(_POLL_SECONDS)
                 now = done()
                 if now != progress.done:
-                    progress.done, moved = now, time.monotonic()
-                elif time.monotonic() - moved > _READY_MAX:
+                    progress.done, progressed_at = now, time.monotonic()
+                elif time.monotonic() - progressed_at > _READY_MAX:
                     message = f"{what}: {now} of {total}, without progress for {_READY_MAX:g} s"
                     raise Refusal(message, "check that the cluster's controllers are running")

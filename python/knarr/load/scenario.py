@@ -104,12 +104,11 @@ class Wait:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kill:
-    """Kill a control plane process, `after` seconds from the start of the step. process: a name from the table of
-    processes, or `leader`: the API server; with several masters, that of the leader."""
+    """Kill a control plane process."""
 
     word: ClassVar = "kill"
-    process: str
-    after: float = 0.0
+    process: str  # a role, or `leader` for the API server of the leading master
+    after: float = 0.0  # seconds from the start of the step
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -173,8 +172,7 @@ def included_scenarios() -> list[str]:
 
 
 def find(word: str, given: Mapping[str, float | str]) -> Scenario:
-    """Load a scenario. word: the name of an included scenario, or a file. given: nodes, rate, duration, count from the
-    command line. Raises Refusal, OSError."""
+    """Load an included scenario or a file. `given` holds the command line's overrides. Raises Refusal, OSError."""
     path = SHIPPED / f"{word}.yaml" if word in included_scenarios() else Path(word)
     if not path.exists():
         raise Refusal(
@@ -313,7 +311,6 @@ class Reader:
 
 
 def _validate_fields(given: Any, known: Any, where: str) -> dict[str, Any]:
-    """The validated fields."""
     if not isinstance(given, dict):
         raise Refusal(f"{where} is not a mapping of fields", _MANUAL)
     found = {}

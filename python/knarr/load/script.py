@@ -21,18 +21,17 @@ from knarr.sdk.client import Client
 
 
 class Load:
-    """A running load test. client: for the same server and user, for everything that no step does; its requests are not
-    measured. namespaces: those of the run, which are removed at its end with all their contents."""
+    """A running load test."""
 
     def __init__(self, steps: Steps, reader: Reader, client: Client) -> None:
-        self.client = client
-        self.namespaces = steps.namespaces
+        self.client = client  # for anything that no step does; its requests are not measured
+        self.namespaces = steps.namespaces  # removed with their contents when the run ends
         self._steps = steps
         self._reader = reader
 
     async def step(self, word: str, steps: list[Any] | None = None, /, **fields: Any) -> None:
         """Run a step, as in a YAML scenario. steps: for `together`. Raises Refusal for invalid fields."""
-        await self._steps.do(self._reader.step({word: fields if steps is None else steps}, "the script"))
+        await self._steps.run_step(self._reader.step({word: fields if steps is None else steps}, "the script"))
 
     def own(self, item: Object) -> Object:
         """The object with the run's label, so that it is removed at the end, and its pods run on the run's nodes."""

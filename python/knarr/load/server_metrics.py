@@ -59,8 +59,7 @@ async def scrape(client: HttpClient) -> Metrics | None:
 
 
 def quantile(share: float, buckets: dict[float, float]) -> float:
-    """The seconds that this share of the requests did not exceed: interpolated within a bucket, and the lower bound of
-    the last one."""
+    """Estimate a quantile in seconds by interpolating within its bucket. The +Inf bucket gives its lower bound."""
     bounds = sorted(buckets)
     rank, low, below = share * buckets[bounds[-1]], 0.0, 0.0
     for bound in bounds:

@@ -29,7 +29,7 @@ class Call(NamedTuple):
 
 
 def latency_limit(call: Call) -> float | None:
-    """The limit in seconds for 99 of 100 requests; None: Kubernetes has none."""
+    """The limit in seconds for the 99th percentile, or None if Kubernetes defines no limit."""
     if call.verb == "start":
         return _POD_START
     if call.verb in _MUTATIONS:
@@ -53,7 +53,7 @@ class Recorder:
         )
 
     def add(self, call: Call, began: float, seconds: float) -> None:
-        """Record a latency. began: from time.monotonic(). seconds: FAILED if it did not succeed."""
+        """Record a latency, or FAILED, for a request that began at the monotonic time `began`."""
         times, latencies = self._samples[call]
         times.append(began - self.began)
         latencies.append(seconds)

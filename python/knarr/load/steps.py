@@ -21,7 +21,7 @@ from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.load import scenario as words
+from knarr.load import scenario
 from knarr.load.leader import find as find_process
 from knarr.load.nodes import HollowNodes
 from knarr.load.pod_startup import StartupTracker
@@ -32,7 +32,7 @@ LABEL: Final = "knarr.dev/load"
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be away before the run gives up
 _OUTAGE_MAX: Final = 60.0  # Replaces _SILENCE_MAX once the run itself has caused a fault.
 _POLL_SECONDS: Final = 0.05  # between checks of running requests
-_DRAIN_SECONDS: Final = 0.25  # between checks of the background activity
+_COLLECT_SECONDS: Final = 0.25  # between checks of the background activity
 _MERGE: Final = "application/merge-patch+json"
 _SCENARIO_ERRORS: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
 """Errors that require a change of the scenario, not of the server."""
@@ -49,15 +49,15 @@ class WaitTimeout(Exception):
 class Progress:
     """The progress of a step."""
 
-    def __init__(self, what: str, total: int, most: float | None = None) -> None:
-        """`most` is the timeout in seconds, for a step that waits instead of sending requests."""
-        self.what, self.total, self.done, self._most = what, total, 0, most
+    def __init__(self, what: str, total: int, max_seconds: float | None = None) -> None:
+        """`max_seconds` is the timeout of a step that waits instead of sending requests."""
+        self.what, self.total, self.done, self._max_seconds = what, total, 0, max_seconds
         self.began = time.monotonic()
 
     def text(self) -> str:
         seconds = time.monotonic() - self.began
-        if self._most is not None:
-            return f"{self.what}: {self.done} of {self.total}, {seconds:.0f} s of at most {self._most:g}"
+        if self._max_seconds is not None:
+            return f"{self.what}: {self.done} of {self.total}, {seconds:.0f} s of at most {self._max_seconds:g}"
         rate = self.done / seconds if seconds else 0.0
         left = f", {(self.total - self.done) / rate:.0f} s left" if rate and self.done < self.total else ""
         return f"{self.what}: {self.done} of {self.total}, {rate:.0f}/s{left}"
@@ -73,8 +73,7 @@ class ObjectSet:
 
 
 class Steps:
-    """Runs steps. run: the label's value. namespaces: where objects are created, in turn. nodes: the run's own, or
-    None."""
+    """Runs steps. Objects get the label value `run`, and are spread over `namespaces` in turn."""
 
     def __init__(
         self,
@@ -90,7 +89,7 @@ class Steps:
         self.namespaces = namespaces
         self.hollow = nodes is not None
         self.progress: list[Progress] = []
-        self.moments: list[dict[str, Any]] = []
+        self.finished_steps: list[dict[str, Any]] = []
         self.faults: list[dict[str, Any]] = []
         self.unstarted = 0  # pods that were not Ready when the run ended
         self._client = client
@@ -101,9 +100,9 @@ class Steps:
         self._say = say
         self.object_sets: dict[str, ObjectSet] = {}
         self._tracks: dict[Resource, _core.Track] = {}
-        self._held: list[tuple[_core.HeldWatches, Call]] = []
+        self._watches: list[tuple[_core.HeldWatches, Call]] = []
         self._starts: StartupTracker | None = None
-        self._draining: asyncio.Task[None] | None = None
+        self._collector: asyncio.Task[None] | None = None
 
     @property
     def selector(self) -> str:
@@ -112,19 +111,19 @@ class Steps:
     @property
     def changes(self) -> int:
         """The number of changes that the watches of `watch` steps received."""
-        return sum(watches.changes for watches, _ in self._held)
+        return sum(watches.changes for watches, _ in self._watches)
 
     async def start(self) -> None:
         self._starts = StartupTracker(self.track(PODS), self.recorder, self._pod_start)
-        self._draining = asyncio.create_task(self._collect_periodically())
+        self._collector = asyncio.create_task(self._collect_periodically())
 
     async def stop(self) -> None:
-        if self._draining is not None and self._starts is not None:
-            self._draining.cancel()
-            await asyncio.gather(self._draining, return_exceptions=True)
+        if self._collector is not None and self._starts is not None:
+            self._collector.cancel()
+            await asyncio.gather(self._collector, return_exceptions=True)
             self._collect_results()
             self.unstarted = self._starts.end()
-        for watches, _ in self._held:
+        for watches, _ in self._watches:
             watches.cancel()
 
     def close(self) -> None:
@@ -155,19 +154,19 @@ class Steps:
 
     async def _collect_periodically(self) -> None:
         while True:
-            await asyncio.sleep(_DRAIN_SECONDS)
+            await asyncio.sleep(_COLLECT_SECONDS)
             self._collect_results()
 
     def _collect_results(self) -> None:
         """Collect the measurements of the background activity of nodes, watches and pods."""
         if self._starts is not None:
             self._starts.poll()
-        several = [(watches.take(), call) for watches, call in self._held]
+        batches = [(watches.take(), call) for watches, call in self._watches]
         if self._nodes is not None:
-            several.append((self._nodes.running.take(), _RENEWAL))
+            batches.append((self._nodes.running.take(), _RENEWAL))
         now = time.monotonic()
-        for told, call in several:
-            for _, _, age, took, _, failed in told:
+        for responses, call in batches:
+            for _, _, age, took, _, failed in responses:
                 self.recorder.add(call, now - age, took if failed is None else FAILED)
                 if failed is not None:
                     self._count_error(transport_error(*failed, None))
@@ -177,20 +176,22 @@ class Steps:
 
     # ---- steps ----
 
-    async def do(self, step: words.Step) -> None:
+    async def run_step(self, step: scenario.Step) -> None:
         """Run one step. Raises WaitTimeout, or Refusal if the user has to change something."""
-        if isinstance(step, words.Together):
+        if isinstance(step, scenario.Together):
             await self._run_concurrently(step.steps)
             return
         began = time.monotonic()
         progress = await self._run_single_step(step)
         seconds = time.monotonic() - began
         at = round(began - self.recorder.began, 2)
-        self.moments.append({"step": progress.what, "done": progress.done, "at": at, "seconds": round(seconds, 2)})
+        self.finished_steps.append(
+            {"step": progress.what, "done": progress.done, "at": at, "seconds": round(seconds, 2)}
+        )
         self._say(f"{progress.what}: {progress.done} in {seconds:.1f} s")
 
-    async def _run_concurrently(self, steps: Iterable[words.Step]) -> None:
-        tasks = [asyncio.create_task(self.do(step)) for step in steps]
+    async def _run_concurrently(self, steps: Iterable[scenario.Step]) -> None:
+        tasks = [asyncio.create_task(self.run_step(step)) for step in steps]
         try:
             for done in asyncio.as_completed(tasks):
                 await done
@@ -199,85 +200,87 @@ class Steps:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _run_single_step(self, step: words.SingleStep) -> Progress:
+    async def _run_single_step(self, step: scenario.SingleStep) -> Progress:
         match step:
-            case words.Create():
+            case scenario.Create():
                 return await self._create(f"create {_template_name(step.object)}", step, step.count)
-            case words.Churn():
+            case scenario.Churn():
                 return await self._create(
                     f"churn {_template_name(step.object)}", step, _request_count(step), step.lifetime
                 )
-            case words.Scale():
+            case scenario.Scale():
                 return await self._patch(step, "scale", {"spec": {"replicas": step.replicas}}, "scale")
-            case words.Rollout():
+            case scenario.Rollout():
                 at = {"kubectl.kubernetes.io/restartedAt": format_micro_time(clock.now())}
                 return await self._patch(step, "rollout", {"spec": {"template": {"metadata": {"annotations": at}}}})
-            case words.Delete():
-                made = self.object_sets[step.of]
-                call, paths = Call("delete", made.resource.plural), self._paths(made)
-                numbers = list(made.revisions)
+            case scenario.Delete():
+                objects = self.object_sets[step.of]
+                call, paths = Call("delete", objects.resource.plural), self._paths(objects)
+                numbers = list(objects.revisions)
                 return await self._send_requests(
                     f"delete {step.of}", [call], "DELETE", paths, numbers, step.rate, body=_DELETE
                 )
-            case words.List():
+            case scenario.List():
                 call, paths = await self._list_targets(step)
                 return await self._send_requests(
                     f"list {step.kind}", [call], "GET", paths, range(_request_count(step)), step.rate
                 )
-            case words.Watch():
+            case scenario.Watch():
                 return await self._watch(step)
-            case words.Wait():
-                made = self.object_sets[step.of]
-                wanted = [(self._key(made, number), revision) for number, revision in made.revisions.items()]
-                progress, late = await self.wait(made.resource, wanted, step.until, step.timeout, step.of)
+            case scenario.Wait():
+                objects = self.object_sets[step.of]
+                wanted = [(self._key(objects, number), revision) for number, revision in objects.revisions.items()]
+                progress, late = await self.wait(objects.resource, wanted, step.until, step.timeout, step.of)
                 if late:
                     raise WaitTimeout(late)
                 return progress
-            case words.Kill():
+            case scenario.Kill():
                 return await self._kill(step)
-            case words.Fail():
+            case scenario.Fail():
                 return await self._fail_nodes(step)
-            case words.Pause():
+            case scenario.Pause():
                 return await self._pause("pause", step.duration)
 
     async def _create(
-        self, what: str, step: words.Create | words.Churn, count: int, lifetime: float | None = None
+        self, what: str, step: scenario.Create | scenario.Churn, count: int, lifetime: float | None = None
     ) -> Progress:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
-        self.object_sets[_template_name(template)] = made = ObjectSet(resource, _template_name(template))
-        item = template | {"metadata": template["metadata"] | {"name": f"{made.name}-$N"}}
+        self.object_sets[_template_name(template)] = objects = ObjectSet(resource, _template_name(template))
+        item = template | {"metadata": template["metadata"] | {"name": f"{objects.name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
         paths = [resource.path(space) for space in spaces]
         calls = [Call("create", resource.plural), Call("delete", resource.plural)]
-        delete = None if lifetime is None else (lifetime, self._paths(made), _DELETE)
+        delete = None if lifetime is None else (lifetime, self._paths(objects), _DELETE)
         numbers = range(count)
-        return await self._send_requests(what, calls, "POST", paths, numbers, step.rate, made, body=body, delete=delete)
-
-    async def _patch(
-        self, step: words.Scale | words.Rollout, verb: str, patch: Object, subresource: str = ""
-    ) -> Progress:
-        made = self.object_sets[step.of]
-        call = Call("patch", f"{made.resource.plural}/{subresource}" if subresource else made.resource.plural)
-        paths = self._paths(made, f"/{subresource}" if subresource else "")
-        numbers, body = list(made.revisions), json.dumps(patch)
-        what = f"{verb} {step.of}"
         return await self._send_requests(
-            what, [call], "PATCH", paths, numbers, step.rate, made, body=body, content_type=_MERGE
+            what, calls, "POST", paths, numbers, step.rate, objects, body=body, delete=delete
         )
 
-    def _paths(self, made: ObjectSet, rest: str = "") -> list[str]:
+    async def _patch(
+        self, step: scenario.Scale | scenario.Rollout, verb: str, patch: Object, subresource: str = ""
+    ) -> Progress:
+        objects = self.object_sets[step.of]
+        call = Call("patch", f"{objects.resource.plural}/{subresource}" if subresource else objects.resource.plural)
+        paths = self._paths(objects, f"/{subresource}" if subresource else "")
+        numbers, body = list(objects.revisions), json.dumps(patch)
+        what = f"{verb} {step.of}"
+        return await self._send_requests(
+            what, [call], "PATCH", paths, numbers, step.rate, objects, body=body, content_type=_MERGE
+        )
+
+    def _paths(self, objects: ObjectSet, rest: str = "") -> list[str]:
         """The paths of the objects by number, with the namespaces in turn."""
-        spaces = self.namespaces if made.resource.namespaced else [""]
-        return [f"{made.resource.path(space)}/{made.name}-$N{rest}" for space in spaces]
+        spaces = self.namespaces if objects.resource.namespaced else [""]
+        return [f"{objects.resource.path(space)}/{objects.name}-$N{rest}" for space in spaces]
 
-    def _key(self, made: ObjectSet, number: int) -> str:
-        space = self.namespaces[number % len(self.namespaces)] if made.resource.namespaced else ""
-        return f"{space}/{made.name}-{number}"
+    def _key(self, objects: ObjectSet, number: int) -> str:
+        space = self.namespaces[number % len(self.namespaces)] if objects.resource.namespaced else ""
+        return f"{space}/{objects.name}-{number}"
 
-    async def _list_targets(self, step: words.List | words.Watch) -> tuple[Call, list[str]]:
-        """What to request, and where; a cluster-scoped kind has only one scope."""
+    async def _list_targets(self, step: scenario.List | scenario.Watch) -> tuple[Call, list[str]]:
+        """The label and the paths for the requests of a `list` or `watch` step."""
         resource = await self.resource(step.kind)
         scope = step.scope if resource.namespaced else "cluster"
         spaces = self.namespaces if scope == "namespace" else [""]
@@ -293,11 +296,11 @@ class Steps:
         paths: Sequence[str],
         numbers: Sequence[int],
         rate: float,
-        made: ObjectSet | None = None,
+        objects: ObjectSet | None = None,
         **options: Any,
     ) -> Progress:
-        """Send one request for each number, `rate` a second. calls: the names for measurements, of the request and of a
-        deletion that may follow. made: records the revisions from the responses."""
+        """Send one request for each number, `rate` per second. `calls` labels the measurements of the request and of an
+        optional deletion. The revisions in the responses are stored in `objects`."""
         progress = Progress(what, len(numbers))
         self.progress.append(progress)
         volley = _core.Volley(self._transport, method, paths, numbers, rate, **options)
@@ -307,7 +310,7 @@ class Steps:
                 await asyncio.sleep(_POLL_SECONDS)
                 ended = volley.ended
                 progress.done = volley.begun
-                self._record_responses(volley.take(), calls, made)
+                self._record_responses(volley.take(), calls, objects)
                 if volley.silence > (_OUTAGE_MAX if self.faults else _SILENCE_MAX):
                     message = f"the server stopped responding during the run, while it did this step: {what}"
                     raise Refusal(message, "check its log, restart it, and run this again")
@@ -316,10 +319,10 @@ class Steps:
             self.progress.remove(progress)
         return progress
 
-    def _record_responses(self, told: list[_core._Told], calls: Sequence[Call], made: ObjectSet | None) -> None:
+    def _record_responses(self, responses: list[_core._Told], calls: Sequence[Call], objects: ObjectSet | None) -> None:
         now = time.monotonic()
-        for number, again, age, took, revision, failed in told:
-            call = calls[again]
+        for number, is_deletion, age, took, revision, failed in responses:
+            call = calls[is_deletion]
             error = None if failed is None else transport_error(*failed, None)
             if isinstance(error, NotFound) and call.verb == "delete":  # a controller was faster
                 error = None
@@ -329,15 +332,15 @@ class Steps:
             self.recorder.add(call, now - age, took if error is None else FAILED)
             if error is not None:
                 self._count_error(error)
-            elif made is not None and not again:
-                made.revisions[number] = revision
-                if call.verb == "create" and made.resource == PODS and self._starts is not None:
-                    self._starts.created(self._key(made, number), now - age)
+            elif objects is not None and not is_deletion:
+                objects.revisions[number] = revision
+                if call.verb == "create" and objects.resource == PODS and self._starts is not None:
+                    self._starts.record_creation(self._key(objects, number), now - age)
 
-    async def _watch(self, step: words.Watch) -> Progress:
+    async def _watch(self, step: scenario.Watch) -> Progress:
         call, paths = await self._list_targets(step)
         watches = _core.HeldWatches(self._transport, paths, step.count, step.rate)
-        self._held.append((watches, call))
+        self._watches.append((watches, call))
         with self.showing(Progress(f"watch {step.kind}", step.count)) as progress:
             end = None
             while progress.done < step.count:
@@ -352,16 +355,16 @@ class Steps:
     # ---- waiting ----
 
     async def wait(
-        self, resource: Resource, wanted: list[tuple[str, int]], until: str, most: float, what: str
+        self, resource: Resource, wanted: list[tuple[str, int]], until: str, max_seconds: float, what: str
     ) -> tuple[Progress, str]:
-        """Wait until all are ready, bound, or gone. Returns what is missing after `most` seconds, else ""."""
+        """Wait until all objects are ready, bound, or gone. Also returns a message after a timeout, or ""."""
         track = self.track(resource)
         track.want(wanted)
-        with self.showing(Progress(f"wait until {what} {until}", len(wanted), most)) as progress:
+        with self.showing(Progress(f"wait until {what} {until}", len(wanted), max_seconds)) as progress:
             while not track.synced or progress.done < len(wanted):
-                if time.monotonic() > progress.began + most:
+                if time.monotonic() > progress.began + max_seconds:
                     done = f"{progress.done} of {len(wanted)} {resource.plural} of {what!r}"
-                    return progress, f"{done} were {until} within {most:g} s"
+                    return progress, f"{done} were {until} within {max_seconds:g} s"
                 await asyncio.sleep(_POLL_SECONDS)
                 if track.synced:
                     progress.done = len(wanted) - track.missing(until)
@@ -375,7 +378,7 @@ class Steps:
 
     # ---- faults ----
 
-    async def _kill(self, step: words.Kill) -> Progress:
+    async def _kill(self, step: scenario.Kill) -> Progress:
         if step.after:
             await self._pause(f"kill {step.process}", step.after)
         found = await find_process(self._client, step.process)
@@ -388,7 +391,7 @@ class Steps:
         progress.done = 1
         return progress
 
-    async def _fail_nodes(self, step: words.Fail) -> Progress:
+    async def _fail_nodes(self, step: scenario.Fail) -> Progress:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
         failed = self._nodes.running.fail(step.nodes)
@@ -406,23 +409,23 @@ def _template_name(template: Object) -> str:
     return name
 
 
-def _request_count(step: words.Churn | words.List) -> int:
+def _request_count(step: scenario.Churn | scenario.List) -> int:
     return max(1, round(step.rate * step.duration))
 
 
 def with_run_label(item: Object, run: str, *, hollow: bool) -> Object:
     """Add the run's label to an object and its pod template. With `hollow`, allow only the run's own nodes."""
     metadata = dict(item.get("metadata") or {})
-    made = item | {"metadata": metadata | {"labels": {**(metadata.get("labels") or {}), LABEL: run}}}
-    spec = made.get("spec")
+    objects = item | {"metadata": metadata | {"labels": {**(metadata.get("labels") or {}), LABEL: run}}}
+    spec = objects.get("spec")
     if not isinstance(spec, dict):
-        return made
+        return objects
     if isinstance(spec.get("template"), dict):
-        made["spec"] = spec | {"template": with_run_label(spec["template"], run, hollow=hollow)}
+        objects["spec"] = spec | {"template": with_run_label(spec["template"], run, hollow=hollow)}
     elif hollow and "containers" in spec:
         tolerations = [*(spec.get("tolerations") or []), {"key": LABEL, "operator": "Exists"}]
-        made["spec"] = spec | {
+        objects["spec"] = spec | {
             "nodeSelector": {**(spec.get("nodeSelector") or {}), LABEL: run},
             "tolerations": tolerations,
         }
-    return made
+    return objects

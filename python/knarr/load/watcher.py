@@ -70,8 +70,8 @@ class Watcher:
 
     async def _find_processes(self) -> list[RoleProcess]:
         try:
-            places = await control_plane_addresses(self._client)
+            addresses = await control_plane_addresses(self._client)
         except OSError:
             return []
-        found = await asyncio.to_thread(find_control_plane, places)
+        found = await asyncio.to_thread(find_control_plane, addresses)
         return [each for each in found if each.pid != _HARNESS.pid]

@@ -61,8 +61,8 @@ class Event(NamedTuple):
 
 
 class Client(LogSearch):
-    """kubeconfig: a file, or a Connection; None: like kubectl, and in a pod its ServiceAccount. Raises ConfigError for
-    invalid settings. Results are `Object`s; errors are the classes of knarr.client.errors."""
+    """A client for any Kubernetes cluster. `kubeconfig` defaults to kubectl's, or in a pod to the ServiceAccount.
+    Raises ConfigError for invalid settings. Methods return `Object`s and raise the errors of knarr.client.errors."""
 
     def __init__(
         self,
@@ -159,19 +159,19 @@ class Client(LogSearch):
     async def _pages(
         self, kind: Any, namespace: str | None, labels: Selector, fields: Selector, page: int
     ) -> AsyncGenerator[tuple[Items, str], None]:
-        """(objects, revision of the list), page by page."""
+        """Yield each page's objects, with the resourceVersion of the list."""
         resource = (await self._kinds.find(kind)).resource
-        area = self._kinds.search_namespace(resource, namespace)
+        scope = self._kinds.search_namespace(resource, namespace)
         params = {"limit": str(page)}
         while True:
-            answer = await self._http.list(
-                resource, area, label_selector=selector(labels), field_selector=selector(fields), params=params
+            response = await self._http.list(
+                resource, scope, label_selector=selector(labels), field_selector=selector(fields), params=params
             )
-            items = answer.get("items") or []
+            items = response.get("items") or []
             for item in items:  # a list states the type of its items only once
                 item.setdefault("apiVersion", resource.api_version)
                 item.setdefault("kind", resource.kind)
-            meta = answer["metadata"]
+            meta = response["metadata"]
             yield items, meta.get("resourceVersion") or ""
             if not meta.get("continue"):
                 return
@@ -185,14 +185,14 @@ class Client(LogSearch):
         labels: Selector = None,
         fields: Selector = None,
         since: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - what the server is asked for, too
+        timeout: float | None = None,  # noqa: ASYNC109 - the server gets this timeout too
     ) -> AsyncGenerator[Event, None]:
         """Yields the existing objects as ADDED, then every change, for `timeout` seconds or forever. since: a
         resourceVersion; yields only later changes. If the server goes away, the watch reconnects for up to half a
         minute, and misses nothing. Raises Expired if the server no longer has the changes since then."""
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         resource = (await self._kinds.find(kind)).resource
-        area = self._kinds.search_namespace(resource, namespace)
+        scope = self._kinds.search_namespace(resource, namespace)
         revision = since
         if not since:
             async for items, listed in self._pages(kind, namespace, labels, fields, PAGE):
@@ -200,7 +200,7 @@ class Client(LogSearch):
                 for item in items:
                     yield Event("ADDED", item)
         events = changes(
-            self._http, resource, area, revision, labels=selector(labels), fields=selector(fields), deadline=deadline
+            self._http, resource, scope, revision, labels=selector(labels), fields=selector(fields), deadline=deadline
         )
         try:
             async for event in events:
@@ -215,14 +215,14 @@ class Client(LogSearch):
         condition: Condition = "condition=Ready",
         *,
         namespace: str | None = None,
-        timeout: float | None = 60,  # noqa: ASYNC109 - a client without a loop has it too
+        timeout: float | None = 60,  # noqa: ASYNC109 - SyncClient cannot use asyncio.timeout
     ) -> Any:
         """Wait for a condition and return the object: `condition=Ready`, `jsonpath={.status.phase}=Running`, `create`,
         `delete` (returns the last known state, or None), or a function of the object. timeout None: no limit. Raises
         WaitTimeout, NotFound."""
         timeout = math.inf if timeout is None else timeout
-        there = condition != "delete"
-        test = parse(condition) if condition not in ("create", "delete") else lambda _: there
+        must_exist = condition != "delete"
+        test = parse(condition) if condition not in ("create", "delete") else lambda _: must_exist
         found = await self._kinds.target(target, "", namespace)
         last = None
         async for state in states(self._http, found.resource, found.namespace, found.name, timeout):
@@ -282,13 +282,13 @@ class Client(LogSearch):
         """Create or update objects with server-side apply; returns one object, or a list for several. Fields that only
         others set are not changed. If others set the same fields, force=False raises Conflict."""
 
-        async def one(item: Object, target: Target) -> Any:
+        async def apply_object(item: Object, target: Target) -> Any:
             params = self._write_params(dry_run) | {"force": "true" if force else "false"}
             path = target.resource.path(target.namespace, target.name)
             meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
             return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
 
-        return await self._write_all(what, namespace, dry_run, one)
+        return await self._write_all(what, namespace, dry_run, apply_object)
 
     async def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
         """Replace an object that you have read and changed. Raises Conflict if somebody else changed it meanwhile."""
@@ -358,9 +358,9 @@ class Client(LogSearch):
         if not isinstance(item, Mapping):
             raise InputError(f"an object is a dict, not {type(item).__name__}")
         found: Object = wrap(dict(item))
-        wrong = check(found)
-        if wrong is not None:
-            raise InputError(wrong)
+        problem = check(found)
+        if problem is not None:
+            raise InputError(problem)
         return found
 
     async def _write_all(
@@ -382,10 +382,10 @@ class Client(LogSearch):
                 )
             if not meta.get("name") and not meta.get("generateName"):
                 raise InputError(f"this {item.kind} has no metadata.name")
-            area = self._kinds.namespace(resource, namespace or meta.get("namespace"))
-            if resource == PODS and any(each.metadata.name == area for each in prerequisites):
-                await self._wait_for_account(item, area)
-            results[index] = await write(item, Target(resource, area, meta.get("name") or ""))
+            scope = self._kinds.namespace(resource, namespace or meta.get("namespace"))
+            if resource == PODS and any(each.metadata.name == scope for each in prerequisites):
+                await self._wait_for_account(item, scope)
+            results[index] = await write(item, Target(resource, scope, meta.get("name") or ""))
             if _is_prerequisite(item) and not dry_run:
                 prerequisites.append(results[index])
         done = [results[index] for index in range(len(items))]
@@ -433,8 +433,8 @@ class Client(LogSearch):
         previous: bool = False,
         timestamps: bool = False,
     ) -> Logs:
-        """The output of a container: `await` returns the text, `async for` yields lines. tail: only the last lines;
-        since: only the last seconds; previous: that of the container before its restart."""
+        """The output of a container: `await` returns the text, `async for` yields lines. `tail` limits it to the last
+        lines, and `since` to the last seconds. `previous` reads the log from before the last restart."""
         given = {
             "container": container,
             "follow": "true" if follow else "",
@@ -492,13 +492,13 @@ class Client(LogSearch):
         stdin: str | bytes | bool | None,
         tty: bool,
     ) -> Command:
-        async def begin() -> Session:
+        async def start_session() -> Session:
             found, name = await self._pod_and_container(container, namespace, pod)
             path = found.resource.path(found.namespace, found.name, subresource)
             interactive = stdin not in (None, False)
             return await open_session(self._http, path, name, words, stdin=interactive, tty=tty)
 
-        return Command(begin, stdin if isinstance(stdin, str | bytes) else None)
+        return Command(start_session, stdin if isinstance(stdin, str | bytes) else None)
 
     def port_forward(self, pod: Any, port: int, *, namespace: str | None = None, local_port: int = 0) -> Forward:
         """Forward a local port to a pod: `async with client.port_forward("web-0", 80) as local:` returns the port on

@@ -20,8 +20,7 @@ Location = str | os.PathLike[str]
 async def copy(
     http: HttpClient, resolve: Callable[[str], Awaitable[tuple[Target, str]]], source: Location, to: Location
 ) -> None:
-    """Copy to or from a container. resolve: the pod and the container that a name stands for. Raises InputError,
-    OSError."""
+    """Copy to or from a container. `resolve` maps a name to a pod and container. Raises InputError, OSError."""
     inside = [each for each in (source, to) if isinstance(each, str) and ":" in each]
     if len(inside) != 1:
         raise InputError("one of the two paths must be in a pod: write it as 'POD:/PATH'")

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from knarr.client.http import HttpClient
-from knarr.client.informer import Informer as Follower
+from knarr.client.informer import Informer as BaseInformer
 from knarr.client.informer import ObjectSink
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError, Object
@@ -45,24 +45,24 @@ class Informer:
         on_change: Callable[[str, Any, Any], None] | None,
     ) -> None:
         self._client = client
-        self._what = (kind, namespace, labels, fields)
+        self._selection = (kind, namespace, labels, fields)
         self._keys = {name: _index_function(given) for name, given in index.items()}
-        self._found: dict[str, dict[Any, dict[tuple[str, str], Any]]] = {name: {} for name in index}
+        self._indexes: dict[str, dict[Any, dict[tuple[str, str], Any]]] = {name: {} for name in index}
         self._on_change = on_change
         self._sink = ObjectSink(self._handle_change, Object)
         self._namespace = ""
         self._task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Informer:
-        kind, namespace, labels, fields = self._what
+        kind, namespace, labels, fields = self._selection
         resource = (await self._client._kinds.find(kind)).resource
-        area = self._client._kinds.search_namespace(resource, namespace)
-        self._namespace = area or (self._client.namespace if resource.namespaced else "")
-        follower = Follower(
-            self._client.http, resource, self._sink, namespace=area, label_selector=labels, field_selector=fields
+        scope = self._client._kinds.search_namespace(resource, namespace)
+        self._namespace = scope or (self._client.namespace if resource.namespaced else "")
+        informer = BaseInformer(
+            self._client.http, resource, self._sink, namespace=scope, label_selector=labels, field_selector=fields
         )
-        self._task = asyncio.create_task(follower.run())
-        await follower.synced.wait()
+        self._task = asyncio.create_task(informer.run())
+        await informer.synced.wait()
         return self
 
     async def __aexit__(self, *exc: object) -> None:
@@ -77,26 +77,26 @@ class Informer:
         return iter(list(self._sink.objects.values()))
 
     def get(self, name: str, namespace: str | None = None) -> Any:
-        """One object, or None. namespace None: the informer's own."""
+        """Return one object, or None. `namespace` defaults to the informer's."""
         return self._sink.objects.get((self._namespace if namespace is None else namespace, name))
 
     def by(self, index: str, key: Any) -> list[Any]:
         """The objects with this key."""
-        if index not in self._found:
-            raise InputError(f"there is no index {index!r}: it has {', '.join(self._found) or 'none'}")
-        return list(self._found[index].get(key, {}).values())
+        if index not in self._indexes:
+            raise InputError(f"there is no index {index!r}: it has {', '.join(self._indexes) or 'none'}")
+        return list(self._indexes[index].get(key, {}).values())
 
     def _handle_change(self, kind: str, new: Any, old: Any) -> None:
         meta = new["metadata"]
-        place = (meta.get("namespace", ""), meta["name"])
+        object_key = (meta.get("namespace", ""), meta["name"])
         for name, keys in self._keys.items():
-            found = self._found[name]
+            found = self._indexes[name]
             for key in keys(old) if old is not None else ():
-                found.get(key, {}).pop(place, None)
+                found.get(key, {}).pop(object_key, None)
                 if not found.get(key, True):
                     del found[key]
             for key in keys(new) if kind != "DELETED" else ():
-                found.setdefault(key, {})[place] = new
+                found.setdefault(key, {})[object_key] = new
         if self._on_change is not None:
             self._on_change(kind, new, old)
 
@@ -117,19 +117,19 @@ def _index_function(index: Index) -> Callable[[Any], Iterable[Any]]:
 
 
 class SyncInformer:
-    """An Informer whose event loop runs in its own thread. make: called there."""
+    """An Informer whose event loop runs in its own thread. `make` is called in that thread."""
 
     def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer]]) -> None:
         self._make = make
         self._informer: Informer | None = None
         self._failure: BaseException | None = None
-        self._begun = threading.Event()
+        self._started = threading.Event()
         self._end: Callable[[], object] | None = None
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), name="knarr-informer", daemon=True)
 
     def __enter__(self) -> Informer:
         self._thread.start()
-        self._begun.wait()
+        self._started.wait()
         if self._failure is not None:
             raise self._failure
         assert self._informer is not None
@@ -146,9 +146,9 @@ class SyncInformer:
             client, informer = self._make()
             async with client, informer:
                 self._informer, self._end = informer, partial(loop.call_soon_threadsafe, stop.set)
-                self._begun.set()
+                self._started.set()
                 await stop.wait()
         except Exception as error:  # noqa: BLE001 - raised again by __enter__, in the caller's thread
             self._failure = error
         finally:
-            self._begun.set()
+            self._started.set()

@@ -17,10 +17,10 @@ _POLL_SECONDS: Final = 0.05
 
 
 class Target(NamedTuple):
-    """One object. namespace: "" for a cluster-scoped kind."""
+    """Identifies one object."""
 
     resource: Resource
-    namespace: str
+    namespace: str  # "" for a cluster-scoped kind
     name: str
 
     def __str__(self) -> str:
@@ -84,7 +84,7 @@ class Kinds:
         return did_you_mean(word.lower(), names) or "; if it is a custom kind, its CustomResourceDefinition is missing"
 
     async def target(self, what: Any, name: str = "", namespace: str | None = None, default: str = "") -> Target:
-        """One object. what: the object, `pod/web-0`, or a kind with a name; default: the kind for a plain name."""
+        """Resolve an object, a `pod/web-0`, or a kind and a name. A name alone has the kind `default`."""
         if isinstance(what, Target):
             return what
         if isinstance(what, Mapping):
@@ -117,7 +117,7 @@ class Kinds:
 
 
 def selector(given: str | Mapping[str, Any] | None) -> str:
-    """Label selectors: a str is used as it is; {"app": "web"} becomes `app=web`."""
+    """Format a selector: a str is used unchanged, and {"app": "web"} becomes `app=web`."""
     if not given:
         return ""
     return given if isinstance(given, str) else ",".join(f"{key}={value}" for key, value in given.items())

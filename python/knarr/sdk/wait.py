@@ -42,11 +42,11 @@ def describe_unmet_condition(item: Mapping[str, Any] | None) -> str:
     if item is None:
         return "it does not exist"
     status = item.get("status") or {}
-    said = [
+    text = [
         f"{each['type']}={each.get('status')}: {each.get('message') or each.get('reason')}"
         for each in status.get("conditions") or []
         if each.get("status") != "True" and (each.get("message") or each.get("reason"))
     ]
-    if said:
-        return "; ".join(said)
+    if text:
+        return "; ".join(text)
     return f"its phase is {status['phase']}" if status.get("phase") else "its status does not say why"

@@ -49,9 +49,9 @@ _NEVER: Final = 100 * 365 * 86400  # seconds
 _JUMPS_MAX: Final = 50
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
 _UNTAINT_SECONDS_MAX: Final = 60
-# The interval between two checks for writes, how many checks in a row must find none, and the total time limit in
-# seconds.
-_POLL_SECONDS, _QUIET_POLLS, _SETTLE_MAX = 0.002, 3, 1.0
+_POLL_SECONDS: Final = 0.002
+_QUIET_POLLS: Final = 3  # the cluster is idle after this many checks in a row without a write
+_IDLE_WAIT_SECONDS_MAX: Final = 1.0
 _PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
 _NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
 _CERTIFICATE_SPECS: Final = (
@@ -183,12 +183,12 @@ class Cluster:
 
     def _wait_until_idle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
-        end, quiet, last = time.monotonic() + _SETTLE_MAX, 0, -1
+        end, quiet, last = time.monotonic() + _IDLE_WAIT_SECONDS_MAX, 0, -1
         while quiet < _QUIET_POLLS and time.monotonic() < end:
             time.sleep(_POLL_SECONDS)
             revision = server.store.revision()
-            calm = revision == last and self.run(_until_next_timer()) > _PENDING_TIMER_SECONDS
-            quiet, last = (quiet + 1 if calm else 0), revision
+            is_idle = revision == last and self.run(_until_next_timer()) > _PENDING_TIMER_SECONDS
+            quiet, last = (quiet + 1 if is_idle else 0), revision
 
     def _running(self) -> tuple[ApiServer, asyncio.AbstractEventLoop]:
         if self._server is None or self._loop is None:
@@ -204,8 +204,8 @@ class Cluster:
         config.paths.pki.mkdir(mode=0o700, parents=True, exist_ok=True)
         authority, key = host_certificates.ensure_authority(config.paths.pki)
         host_certificates.ensure_token_key(config.paths.pki)
-        for leaf in _CERTIFICATE_SPECS:
-            host_certificates.ensure_certificate(config.paths.pki, leaf, authority, key)
+        for spec in _CERTIFICATE_SPECS:
+            host_certificates.ensure_certificate(config.paths.pki, spec, authority, key)
         host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 
@@ -275,8 +275,8 @@ def ensure_account(server: ApiServer) -> None:
 @contextlib.contextmanager
 def temporary_folder() -> Any:
     """A folder that is deleted at the end, even if this process is killed."""
-    place = _TMPFS if os.access(_TMPFS, os.W_OK) else None
-    folder = tempfile.mkdtemp(prefix="knarr-", dir=place)
+    parent = _TMPFS if os.access(_TMPFS, os.W_OK) else None
+    folder = tempfile.mkdtemp(prefix="knarr-", dir=parent)
     # The shell waits until the pipe is closed, which the kernel does however this process ends.
     watcher = subprocess.Popen(
         ["/bin/sh", "-c", 'read -r _; rm -rf "$1"', "sh", folder], stdin=subprocess.PIPE, start_new_session=True

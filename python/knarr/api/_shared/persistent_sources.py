@@ -24,7 +24,7 @@ _SECRET = when(is_set(pointer=True), at("name", name()), at("namespace", name("d
 _NO_NAMESPACE = fail("invalid", "if the endpointnamespace is set, it must be a valid namespace name")
 
 #: Sources whose rules differ from those in a pod.
-_OWN: dict[str, Nodes] = {
+_OVERRIDES: dict[str, Nodes] = {
     "glusterfs": (
         *SOURCES["glusterfs"],
         at("endpointsNamespace", when(is_value(".", ""), _NO_NAMESPACE), text("dns1123Label")),
@@ -41,7 +41,7 @@ _OWN: dict[str, Nodes] = {
     ),
 }
 
-MEMBERS = {field: (SOURCES | _OWN)[field] for field in _ORDER}
+MEMBERS = {field: (SOURCES | _OVERRIDES)[field] for field in _ORDER}
 
 #: Requires exactly one source in a PersistentVolumeSpec.
 ONE_SOURCE = (

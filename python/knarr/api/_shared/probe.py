@@ -62,7 +62,7 @@ PROBE = TypeRules(
     uses=(HTTP_GET_ACTION,),
 )
 
-#: Liveness and startup probes.
+#: The rules of liveness and startup probes, whose successThreshold must be 1.
 ONCE_PROBE = TypeRules(
     "Probe.once",
     rules=(

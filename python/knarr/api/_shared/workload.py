@@ -33,13 +33,13 @@ def template_warnings(changed: str) -> Nodes:
 NAME_WARNING = on_create(native("nameWarning", becomes="Pod names and hostnames"))
 WORKLOAD_WARNINGS: Nodes = (NAME_WARNING, *template_warnings("spec"))
 
-_FEWER = "cannot be decremented"
+_DECREMENTED = "cannot be decremented"
 #: A status's collisionCount may only grow.
 COLLISIONS: Node = at(
     "collisionCount",
     when(
         over("old:.", "."),
-        when(is_set(pointer=True), fail("invalid", _FEWER), otherwise=[fail("invalid", _FEWER, value=0)]),
+        when(is_set(pointer=True), fail("invalid", _DECREMENTED), otherwise=[fail("invalid", _DECREMENTED, value=0)]),
     ),
 )
 

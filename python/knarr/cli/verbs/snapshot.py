@@ -28,7 +28,7 @@ identity_option = click.option(
 
 
 def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The flags, else the configuration file, else the saved settings. The host needs no cluster."""
+    """Merge flags, configuration file and saved settings, in that order of priority. No cluster is needed."""
     request = options.merge_settings(data_dir, given)
     return {**saved_settings(request.data_dir), **request.values, "data_dir": request.data_dir}
 

@@ -6,7 +6,7 @@ for `apply`, it does so for the live object, and deletes only what the user has 
     applied  {a: 1, b: 1}     what was applied last
     wanted   {a: 2}           what is to be applied now
     live     {a: 1, b: 1, c: 1}
-    patch    {a: 2, b: null}  c is another's
+    patch    {a: 2, b: null}  c was set by somebody else, and stays
 
 Lists that are merged by a key need directives. With `a` deleted from the list, and `b` changed:
 
@@ -44,17 +44,17 @@ class _DiffOptions(NamedTuple):
 
 def two_way_strategic_patch(schema: Schema, old: Object, new: Object) -> Object:
     """The patch from `old` to `new`. Raises CommandError if the objects do not fit the schema."""
-    return _difference(schema, old, new, _DiffOptions())
+    return _diff_object(schema, old, new, _DiffOptions())
 
 
 def three_way_strategic_patch(schema: Schema, applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object. Raises CommandError if the objects do not fit the schema."""
-    changes = _difference(schema, live, wanted, _DiffOptions(deletions=False))
-    deletions = _difference(schema, applied, wanted, _DiffOptions(changes=False))
+    changes = _diff_object(schema, live, wanted, _DiffOptions(deletions=False))
+    deletions = _diff_object(schema, applied, wanted, _DiffOptions(changes=False))
     return _merge_patches(schema, deletions, changes)
 
 
-def _difference(schema: Schema, old: Object, new: Object, want: _DiffOptions, *, retain: bool = False) -> Object:
+def _diff_object(schema: Schema, old: Object, new: Object, want: _DiffOptions, *, retain: bool = False) -> Object:
     patch: Object = {}
     for name, value in new.items():
         before: Any = old.get(name)
@@ -83,7 +83,7 @@ def _diff_field(schema: Schema, name: str, old: Any, new: Any, want: _DiffOption
         return _diff_list(inner, rule, name, old, new, want)
     if rule.strategy == "replace":
         return {name: new} if want.changes else {}
-    patch = _difference(inner, old, new, want, retain=rule.retain)
+    patch = _diff_object(inner, old, new, want, retain=rule.retain)
     return {name: patch} if patch else {}
 
 
@@ -100,7 +100,7 @@ def _diff_list(inner: Schema, rule: MergeRule, name: str, old: list[Any], new: l
 
 
 ListDiff = tuple[list[Any], list[Any], list[Any]]
-"""For one list: items to merge, plain values to delete, and the order of the result."""
+"""For one list: items to merge, scalars to delete, and the order of the result."""
 
 
 def _diff_object_list(
@@ -113,9 +113,9 @@ def _diff_object_list(
             changed += [after] if want.changes else []
         elif after is None:
             deleted += [{rule.key: before[rule.key], _DIRECTIVE: "delete"}] if want.deletions else []
-        elif patch := _difference(schema, before, after, want, retain=rule.retain):
+        elif patch := _diff_object(schema, before, after, want, retain=rule.retain):
             changed.append(patch | {rule.key: after[rule.key]})
-    patches = _in_order(changed, new, rule.key) + deleted
+    patches = _sort_like(changed, new, rule.key) + deleted
     keys = [item[rule.key] for item in new]
     moved = want.changes and [item[rule.key] for item in old] != keys
     return patches, [], [{rule.key: key} for key in keys] if patches or moved else []
@@ -131,8 +131,8 @@ def _diff_scalar_list(old: list[Any], new: list[Any], want: _DiffOptions) -> Lis
 
 
 def _pair_by_key(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tuple[Any, Any]]:
-    """The items of both lists, sorted by a key and matched by it; None where one has no match. Two items of one list
-    may have the same key, such as the TCP and the UDP port 53. Like kubectl, match the last ones first."""
+    """Pair the items of both lists by a key, with None for a missing partner. If a key occurs twice, such as port 53
+    for TCP and UDP, the last items are paired first, as in kubectl."""
     before, after = sorted(reversed(old), key=key), sorted(reversed(new), key=key)
     pairs: list[tuple[Any, Any]] = []
     while before and after:
@@ -167,10 +167,10 @@ def _merge_patch_items(
             patches.append(item)
         else:
             patches[at] = _merge_patches(schema, patches[at], item)
-    return _in_order(patches, order, key) + deleted
+    return _sort_like(patches, order, key) + deleted
 
 
-def _in_order(items: list[Object], order: Sequence[Object], key: str) -> list[Object]:
+def _sort_like(items: list[Object], order: Sequence[Object], key: str) -> list[Object]:
     keys = [each[key] for each in order]
     return sorted(items, key=lambda item: keys.index(item[key]))
 
@@ -199,7 +199,7 @@ def _format_go_value(value: Any) -> str:
 
 
 def two_way_merge_patch(old: Object, new: Object) -> Object:
-    """The patch from `old` to `new`."""
+    """The JSON merge patch from `old` to `new`."""
     patch: Object = {name: None for name in old if name not in new}
     for name, value in new.items():
         before: Any = old.get(name)
@@ -212,14 +212,13 @@ def two_way_merge_patch(old: Object, new: Object) -> Object:
 
 
 def three_way_merge_patch(applied: Object, wanted: Object, live: Object) -> Object:
-    """The patch for a live object."""
+    """The patch that gives `live` the wanted values, and deletes the fields that only `applied` has."""
     return dict(
         merged(_only_deletions(two_way_merge_patch(applied, wanted)), _without_nulls(two_way_merge_patch(live, wanted)))
     )
 
 
 def _only_deletions(patch: Object) -> Object:
-    """What a patch deletes."""
     inner = {name: _only_deletions(value) if isinstance(value, dict) else value for name, value in patch.items()}
     return {name: value for name, value in inner.items() if value is None or (isinstance(value, dict) and value)}
 
@@ -240,7 +239,7 @@ def _without_nulls(patch: Object) -> Object:
 
 
 def conflicting_fields(schema: Schema | None, left: Object, right: Object, path: str = "") -> Iterator[str]:
-    """The fields that two patches change in different ways. schema None: no list is merged."""
+    """Yield the fields that two patches change in different ways. Without a schema, lists are compared whole."""
     if left.get(_DIRECTIVE) != right.get(_DIRECTIVE):
         yield path
         return

@@ -28,7 +28,6 @@ Entry = dict[str, Any]
 
 
 def field_manager_name(flags: Flags) -> str:
-    """The name of the field manager."""
     name: str = flags.field_manager
     return SERVER_SIDE if flags.server_side and not flags.is_given("field-manager") else name
 
@@ -36,8 +35,8 @@ def field_manager_name(flags: Flags) -> str:
 def migrate_to_server_side(
     session: Session, place: Place, item: Object, query: Mapping[str, str]
 ) -> tuple[Object, bool]:
-    """Transfer field ownership. item: the result of a server-side apply, and query its parameters. Returns the object's
-    new state, and whether the configuration must be applied again. Failures are only warnings."""
+    """Transfer field ownership after the server-side apply that returned `item`. Returns the object's new state, and
+    whether the configuration must be applied again. Failures are only warnings."""
     owner = query["fieldManager"]
     try:
         if owner == SERVER_SIDE and last_applied(item) and not _last_applied_owners(item, "Apply"):
@@ -93,7 +92,7 @@ def _last_applied_owners(item: Object, operation: str) -> list[Entry]:
 
 
 def transfer_ownership(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
-    """managedFields in which `new` owns by apply what `old` owned by updates."""
+    """Return managedFields in which the Update entries of manager `old` have become an Apply entry of `new`."""
 
     def updated(entry: Entry) -> bool:
         return entry["manager"] == old and entry["operation"] == "Update" and not entry.get("subresource")

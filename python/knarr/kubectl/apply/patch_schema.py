@@ -25,7 +25,7 @@ class UnknownField(CommandError):
 class MergeRule:
     """How a patch merges a field."""
 
-    strategy: str = ""  # `merge`, `replace`, or "" for the usual one: objects are merged, lists replaced
+    strategy: str = ""  # `merge`, `replace`, or "" for the default: objects are merged, lists replaced
     key: str = ""  # the merge key of a list's items; "" for a list of scalars
     retain: bool = False  # retainKeys: the patch lists all fields to keep
 
@@ -34,7 +34,7 @@ class MergeRule:
 class Schema:
     """The type of a value."""
 
-    types: Sequence[Mapping[str, Any]]  # the table
+    types: Sequence[Mapping[str, Any]]  # all types of Kubernetes
     shape: str  # `#12` (a type in the table), `[]string`, `{}#12`
 
     def field(self, name: str) -> tuple[Schema, MergeRule]:

@@ -29,18 +29,18 @@ _RETRIES: Final = 5
 
 @dataclass
 class Patcher:
-    """The change of one object."""
+    """Patches one object to match a configuration."""
 
     session: Session
     place: Place
     wanted: Object  # its new configuration
     query: Mapping[str, str]  # the parameters of the request
     patch: Object = field(default_factory=dict)  # what was sent last; empty if nothing had to change
-    overwrite: bool = True  # whether it may change what others have changed
+    overwrite: bool = True  # whether to overwrite fields that others have changed
 
     def send(self, live: Object, *, locked: bool = False) -> Object:
-        """Send the patch and return the updated object. locked: fail if the object has changed since `live`, instead of
-        retrying with its new state. Raises ApiError, CommandError."""
+        """Send the patch and return the updated object. Conflicts are retried, unless `locked` requires that the object
+        has not changed since `live`. Raises ApiError, CommandError."""
         for attempt in range(_RETRIES + 1):
             if attempt:
                 time.sleep(0 if attempt == 1 else 1)

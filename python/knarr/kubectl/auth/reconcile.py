@@ -1,7 +1,6 @@
-"""What `auth reconcile` changes, so that a role has at least the given rules, and a binding the given subjects.
+"""Computes the changes of `auth reconcile`: a role must have at least the given rules, a binding the given subjects.
 
-Source: component-helpers `auth/rbac/reconciliation` and `auth/rbac/validation`.
-"""
+Source: component-helpers `auth/rbac/reconciliation` and `auth/rbac/validation`."""
 
 from __future__ import annotations
 

@@ -29,8 +29,8 @@ VERBS: Final = (
 )
 URL_VERBS: Final = ("*", "get", "post", "put", "delete", "patch", "head", "options")
 _ROLES: Final = (("roles", GROUP), ("clusterroles", GROUP))
-#: Verbs that only these resources have, with their groups.
-_SPECIAL: Final = {
+#: Verbs that apply only to certain resources, given as (resource, group).
+_RESTRICTED_VERBS: Final = {
     "use": (("podsecuritypolicies", "policy"), ("podsecuritypolicies", "extensions")),
     "bind": _ROLES,
     "escalate": _ROLES,
@@ -44,7 +44,7 @@ class Target(NamedTuple):
     resource: str
     group: str
     subresource: str
-    known: bool  # the server has it
+    known: bool  # whether the server serves this resource
 
 
 def verbs_from_flags(flags: Flags) -> list[str]:
@@ -76,9 +76,9 @@ def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Ta
             raise CommandError("resource must be specified if apiGroup/subresource specified")
         if target.resource == "*":
             return
-        special = [verb for verb in allowed if verb in _SPECIAL]
+        special = [verb for verb in allowed if verb in _RESTRICTED_VERBS]
         for verb in special:
-            if (target.resource, target.group) not in _SPECIAL[verb]:
+            if (target.resource, target.group) not in _RESTRICTED_VERBS[verb]:
                 raise CommandError(f"can not perform '{verb}' on '{target.resource}' in group '{target.group}'")
         if not target.known and not special:
             where = f' in group "{target.group}"' if target.group else ""
@@ -86,7 +86,7 @@ def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Ta
 
 
 def build_policy_rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:
-    """One rule for each group."""
+    """Build one RBAC rule for each API group of the targets."""
     groups: dict[str, list[str]] = {}
     for target in wanted:
         resource = f"{target.resource}/{target.subresource}" if target.subresource else target.resource

@@ -37,19 +37,19 @@ def _annotate(session: Session, line: Line) -> None:
     validate_arguments(flags, resources, changes, "annotation", "rsrc")
     both = [name for name in changes.remove if name in changes.set]
     if both:
-        said = "can not both modify and remove the following annotation(s) in the same command"
-        raise CommandError(f"{said}: {', '.join(both)}")
+        message = "can not both modify and remove the following annotation(s) in the same command"
+        raise CommandError(f"{message}: {', '.join(both)}")
     line = Line(flags, resources)
     single = is_single(line)
     if flags.resource_version and not single:
         raise CommandError("--resource-version may only be used with a single resource")
     params = write_params(flags)
 
-    def work(item: Item) -> None:
+    def patch_object(item: Item) -> None:
         old = without_version(item.object) if flags.resource_version else item.object
         show(session.patch(item.place.path(), "merge", two_way_merge_patch(old, changed(old)), params))
 
-    def work_offline(item: Object) -> None:
+    def show_changed(item: Object) -> None:
         new = changed(item)
         if flags.list:
             show_list(session, new, new["metadata"]["annotations"].items(), "annotations", single=single)
@@ -64,11 +64,11 @@ def _annotate(session: Session, line: Line) -> None:
 
     if flags.local:
         for _, item in documents(session, flags):
-            work_offline(item)
+            show_changed(item)
     elif flags.list or dry_run(flags) == "client":
-        for_each(session, line, lambda item: work_offline(item.object))
+        for_each(session, line, lambda item: show_changed(item.object))
     else:
-        for_each(session, line, work)
+        for_each(session, line, patch_object)
 
 
 def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:

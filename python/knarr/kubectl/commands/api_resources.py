@@ -61,7 +61,6 @@ def _primary_sort_key(each: Served, sort_by: str) -> str:
 
 
 def _to_api_resource(each: Served) -> dict[str, object]:
-    """Convert a served resource to an APIResource."""
     resource = each.resource
     names = {"name": resource.plural, "singularName": each.singular, "namespaced": resource.namespaced}
     group = {"group": resource.group} if resource.group else {}

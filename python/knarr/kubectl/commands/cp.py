@@ -26,7 +26,7 @@ from knarr.kubectl.workloads.pods import CONTAINER, container_to_use
 
 
 class FileSpec(NamedTuple):
-    """A file on this machine, or with `pod` in a container."""
+    """A local path, or a path in a container if `pod` is set."""
 
     path: str
     pod: str = ""
@@ -34,7 +34,7 @@ class FileSpec(NamedTuple):
 
 
 def parse_file_spec(text: str) -> FileSpec:
-    """`file`, `pod:file` or `namespace/pod:file`. Raises CommandError."""
+    """Parse `file`, `pod:file` or `namespace/pod:file`. Raises CommandError."""
     place, colon, path = text.partition(":")
     if not colon:
         return FileSpec(_trim_path(text))

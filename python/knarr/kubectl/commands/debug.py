@@ -34,16 +34,16 @@ _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
 
 def _debug(session: Session, line: Line) -> None:
     flags = line.flags
-    wanted = _parse_options(flags, line.after_dash)
-    _validate_flags(session, line, wanted)
+    options = _parse_options(flags, line.after_dash)
+    _validate_flags(session, line, options)
     for item in named_or_in_files(session, line.before_dash):
         kind = item.object["kind"]
         if kind == "Node":
-            pod, container = _debug_node(session, wanted, item.place.name)
+            pod, container = _debug_node(session, options, item.place.name)
         elif kind == "Pod" and flags.copy_to:
-            pod, container = _debug_copy(session, wanted, item)
+            pod, container = _debug_copy(session, options, item)
         elif kind == "Pod":
-            pod, container = _debug_in_pod(session, wanted, item)
+            pod, container = _debug_in_pod(session, options, item)
         else:
             group_version = item.object["apiVersion"]
             raise CommandError(f'"{group_version}, Kind={kind}" not supported by debug')
@@ -77,7 +77,7 @@ def _parse_options(flags: Flags, command: list[str]) -> DebugOptions:
 
 
 def _read_custom_profile(file: str) -> Object:
-    """The part of a container in the file of --custom. Raises CommandError."""
+    """Read the partial container spec of --custom. Raises CommandError."""
     try:
         fields: object = next(documents(Path(file).read_bytes()), {})
     except OSError as error:
@@ -100,15 +100,15 @@ def _parse_key_values(flag: str, given: Iterable[str]) -> dict[str, str]:
     return {name: value for name, _, value in (text.partition("=") for text in given)}
 
 
-def _validate_flags(session: Session, line: Line, wanted: DebugOptions) -> None:
+def _validate_flags(session: Session, line: Line, options: DebugOptions) -> None:
     """Validate the flags in the same order as kubectl."""
     flags = line.flags
     if flags.attach and not flags.image and not flags.container:
         raise CommandError("you must specify --container or create a new container using --image in order to attach.")
     if flags.copy_to:
-        if not flags.image and not wanted.images and not wanted.command:
+        if not flags.image and not options.images and not options.command:
             raise CommandError("you must specify --image, --set-image or command arguments.")
-        if wanted.command and not flags.container and not flags.image:
+        if options.command and not flags.container and not flags.image:
             raise CommandError("you must specify an existing container or a new image when specifying args.")
     else:
         for name in ("replace", "same-node", "set-image"):
@@ -122,7 +122,7 @@ def _validate_flags(session: Session, line: Line, wanted: DebugOptions) -> None:
         raise CommandError("NAME or filename is required for debug")
     if flags.image_pull_policy not in _PULL_POLICIES:
         raise CommandError(f"invalid image pull policy: {flags.image_pull_policy}")
-    for name, image in wanted.images.items():
+    for name, image in options.images.items():
         if not is_reference(image):
             raise CommandError(f'invalid image name "{image}" for container "{name}": invalid reference format')
     if flags.target:
@@ -145,9 +145,9 @@ def _validate_flags(session: Session, line: Line, wanted: DebugOptions) -> None:
 # ---- containers ----
 
 
-def _debug_in_pod(session: Session, wanted: DebugOptions, item: Item) -> tuple[Place, str]:
+def _debug_in_pod(session: Session, options: DebugOptions, item: Item) -> tuple[Place, str]:
     name = session.flags.container or _new_container_name(session, item.object)
-    container = ephemeral_container(wanted, name, session.flags.target)
+    container = ephemeral_container(options, name, session.flags.target)
     _warn_if_not_root(session, item.object, container)
     # Without $setElementOrder, the server would put the new container first.
     order = [{"name": each["name"]} for each in [*(item.object["spec"].get("ephemeralContainers") or []), container]]
@@ -162,14 +162,14 @@ def _debug_in_pod(session: Session, wanted: DebugOptions, item: Item) -> tuple[P
     return item.place, name
 
 
-def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Place, str]:
+def _debug_copy(session: Session, options: DebugOptions, item: Item) -> tuple[Place, str]:
     flags = session.flags
     name = flags.container
-    if not wanted.image and wanted.images and container_named(item.object, name) is None:
+    if not options.image and options.images and container_named(item.object, name) is None:
         name = ""  # only the images change
     elif not name:
         name = _new_container_name(session, item.object)
-    pod = copy_pod(wanted, item.object, flags.copy_to, name)
+    pod = copy_pod(options, item.object, flags.copy_to, name)
     container = container_named(pod, name)
     if container is not None:
         _warn_if_not_root(session, pod, container)
@@ -180,11 +180,11 @@ def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Pla
     return Place(place.served, place.namespace, flags.copy_to), name
 
 
-def _debug_node(session: Session, wanted: DebugOptions, node: str) -> tuple[Place, str]:
+def _debug_node(session: Session, options: DebugOptions, node: str) -> tuple[Place, str]:
     name = session.flags.container or "debugger"
     place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{random_suffix()}")
     _notify(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
-    session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(wanted, node, place.name, name))
+    session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(options, node, place.name, name))
     return place, name
 
 
@@ -212,22 +212,22 @@ def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
 
 def _wait_for_container(session: Session, place: Place, container: str) -> None:
     """Wait until the container runs or has ended, and say why it does not start. Raises ApiError."""
-    said = set[str]()
+    reported = set[str]()
     for pod in states(session, place):
         if pod is None:
             raise NotFound(404, "NotFound", f'pods "{place.name}" not found')
-        if _has_started(session, pod, container, said):
+        if _has_started(session, pod, container, reported):
             return
 
 
-def _has_started(session: Session, pod: Object, container: str, said: set[str]) -> bool:
+def _has_started(session: Session, pod: Object, container: str, reported: set[str]) -> bool:
     groups = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
     found = [status for group in groups for status in pod["status"].get(group) or [] if status["name"] == container]
     state = found[0]["state"] if found else {}
     why = (state.get("waiting") or {}).get("message") or ""
-    if why and why not in said and not session.flags.quiet:
+    if why and why not in reported and not session.flags.quiet:
         session.warn(f"Warning: container {container}: {why}")
-        said.add(why)
+        reported.add(why)
     return "running" in state or "terminated" in state
 
 

@@ -79,7 +79,7 @@ def _confirm(session: Session, found: list[tuple[Place, str]]) -> list[tuple[Pla
 
 
 def _warn_if_cluster_scoped(session: Session, found: Iterator[tuple[Place, str]]) -> Iterator[tuple[Place, str]]:
-    """Warn when the first object that is in no namespace is about to be deleted."""
+    """Warn once before a cluster-scoped object is deleted."""
     warned = False
     for place, source in found:
         if not warned and not place.served.resource.namespaced:

@@ -29,11 +29,11 @@ def _describe(session: Session, line: Line) -> None:
     for target in find(session, line, lists=True):
         for say in _descriptions(session, line, target):
             try:
-                said = say()
+                message = say()
             except (ApiError, CommandError) as error:
                 errors.setdefault(format_for_user(error), error)
             else:
-                session.say(f"\n\n{said}" if printed else said, end="")
+                session.say(f"\n\n{message}" if printed else message, end="")
                 printed = True
     if not printed and not errors:
         where = "" if flags.all_namespaces else f" in {session.namespace} namespace."
@@ -47,7 +47,7 @@ def _descriptions(session: Session, line: Line, target: Place | Item) -> list[Ca
     try:
         return [partial(_describe_item, session, item) for item in fetch(session, place, line.flags)]
     except NotFound as error:
-        if len(line.words) == 2 and not any(sign in word for word in line.words for sign in "/,"):
+        if len(line.words) == 2 and not any(char in word for word in line.words for char in "/,"):
             return [partial(_describe_by_prefix, session, place, error)]
         return [partial(_describe_missing, session, target, error)]
     except ApiError as error:
@@ -71,9 +71,9 @@ def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
 def _describe_missing(session: Session, target: Place | Item, error: ApiError) -> str:
     """Describe a deleted pod by its remaining Events. Re-raises the error if there are none."""
     if isinstance(error, NotFound) and isinstance(target, Item) and session.flags.show_events:
-        said = describe_deleted_pod(session, target.object, error)
-        if said:
-            return said
+        text = describe_deleted_pod(session, target.object, error)
+        if text:
+            return text
     raise error
 
 

@@ -49,7 +49,7 @@ def _diff(session: Session, line: Line) -> None:
 
 
 def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -> None:
-    """Write both states of each object."""
+    """Write the live and the merged version of each object into the two directories."""
     flags = line.flags
     require_only_files(line)
     if flags.force_conflicts and not flags.server_side:
@@ -74,7 +74,7 @@ def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -
 
 
 def _live_and_merged(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, Object]:
-    """The live object ({} if there is none), and what would become of it."""
+    """Return the live object, or {} if there is none, and the result that an apply would have."""
     flags, place = session.flags, item.place
     require_name(place)
     for attempt in range(_ATTEMPTS):

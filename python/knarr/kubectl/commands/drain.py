@@ -25,11 +25,11 @@ def _drain(session: Session, line: Line) -> None:
     failed: list[str] = []
     errors: list[Exception] = []
     for place, node, _ in found:
-        if wrong := _drain_node(session, place.name, flags):
-            why = f"due to error: {_join_errors(wrong)}, continuing command..."
+        if problems := _drain_node(session, place.name, flags):
+            why = f"due to error: {_join_errors(problems)}, continuing command..."
             session.warn(f'error: unable to drain node "{place.name}" {why}')
             failed.append(place.name)
-            errors += wrong
+            errors += problems
         else:
             print_result(session, node, "drained")
     if failed:
@@ -76,9 +76,9 @@ def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object
     for pod in (pod for page in lists for pod in page["items"] or [] if not is_overdue(pod, options)):
         found = session.finish(check_pod(session.http, pod, options))
         chosen += [pod] if found.remove else []
-        for said, messages in ((found.warning, warnings), (found.error, errors)):
-            if said:
-                messages.setdefault(said, []).append(_namespaced_name(pod))
+        for text, messages in ((found.warning, warnings), (found.error, errors)):
+            if text:
+                messages.setdefault(text, []).append(_namespaced_name(pod))
     return chosen, _format_messages(warnings), _format_messages(errors)
 
 
@@ -96,7 +96,7 @@ def _drain_options(flags: Flags) -> Options:
 
 
 def _format_messages(messages: dict[str, list[str]]) -> list[str]:
-    return [f"{said}: {', '.join(pods)}" for said, pods in messages.items()]
+    return [f"{text}: {', '.join(pods)}" for text, pods in messages.items()]
 
 
 def _namespaced_name(pod: Object) -> str:

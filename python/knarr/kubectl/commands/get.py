@@ -139,15 +139,14 @@ def _fetch_all(session: Session, targets: Sequence[Place], *, accept: str) -> tu
 
 
 def _print_objects(session: Session, targets: Sequence[Place], show: Printer, *, single: bool) -> None:
-    """Print the targets. single: the command line names one object, which is printed as such; everything else is a
-    List."""
+    """Print the targets as a List, or as a bare object if the command line names a `single` one."""
     flags = session.flags
     found, errors = _fetch_all(session, targets, accept=JSON)
     if single and errors:
         raise errors[0]
     items: list[Object] = []
-    for target, answer in found:
-        items += [answer] if target.name else [with_type_meta(item, answer) for item in answer["items"] or []]
+    for target, response in found:
+        items += [response] if target.name else [with_type_meta(item, response) for item in response["items"] or []]
     if single and len(items) == 1:
         show(items[0])
     elif items or not flags.ignore_not_found:

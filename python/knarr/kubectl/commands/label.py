@@ -39,7 +39,7 @@ def _label(session: Session, line: Line) -> None:
     offline = flags.local or flags.list or dry_run(flags) == "client"
     params = write_params(flags)
 
-    def work(item: Item) -> None:
+    def patch_object(item: Item) -> None:
         old, new = changed(item.object)
         labels = old["metadata"].get("labels") or {}
         for name in changes.remove:
@@ -48,7 +48,7 @@ def _label(session: Session, line: Line) -> None:
         session.patch(item.place.path(), "merge", two_way_merge_patch(old, new), params)
         printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
-    def work_offline(item: Object) -> None:
+    def show_changed(item: Object) -> None:
         old, new = changed(item)
         if flags.list:
             show_list(session, new, new["metadata"]["labels"].items(), "labels", single=single)
@@ -64,9 +64,9 @@ def _label(session: Session, line: Line) -> None:
 
     if flags.local:
         for _, item in documents(session, flags):
-            work_offline(item)
+            show_changed(item)
     else:
-        for_each(session, line, (lambda item: work_offline(item.object)) if offline else work)
+        for_each(session, line, (lambda item: show_changed(item.object)) if offline else patch_object)
 
 
 def _parse_changes(words: list[str]) -> Changes:
@@ -79,9 +79,9 @@ def _parse_changes(words: list[str]) -> Changes:
         name, _, value = word.partition("=")
         if "=" in value:
             raise CommandError(f"invalid label spec: {word}")
-        wrong = _value_errors(value)
-        if wrong:
-            raise CommandError(f'invalid label value: "{word}": {";".join(wrong)}')
+        problems = _value_errors(value)
+        if problems:
+            raise CommandError(f'invalid label value: "{word}": {";".join(problems)}')
         changes.set[name] = value
     if any(name in changes.set for name in changes.remove):
         raise CommandError("can not both modify and remove a label in the same command")
@@ -89,14 +89,14 @@ def _parse_changes(words: list[str]) -> Changes:
 
 
 def _value_errors(value: str) -> list[str]:
-    wrong = [f"must be no more than {_LENGTH} characters"] if len(value) > _LENGTH else []
+    problems = [f"must be no more than {_LENGTH} characters"] if len(value) > _LENGTH else []
     if not re.fullmatch(_VALUE, value):
-        wrong.append(
+        problems.append(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must "
             "start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for "
             f"validation is '{_VALUE}')"
         )
-    return wrong
+    return problems
 
 
 def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:

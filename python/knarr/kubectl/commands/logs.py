@@ -21,7 +21,7 @@ from knarr.kubectl.session import Object, Place, Session
 from knarr.kubectl.workloads.pods import CONTAINER, lookup, pods_of, running_timeout
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
-_SELECTOR_TAIL: Final = 10  # lines of each container that a selector finds
+_SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
 _ORDER: Final = ("initContainers", "containers", "ephemeralContainers")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 

@@ -30,7 +30,7 @@ def _patch(session: Session, line: Line) -> None:
     body = _read_patch(session, flags)
     params = write_params(flags)
 
-    def work(item: Item) -> None:
+    def patch_on_server(item: Item) -> None:
         try:
             result = session.patch(item.place.path(flags.subresource), how, body, params)
         except ApiError as error:
@@ -41,7 +41,7 @@ def _patch(session: Session, line: Line) -> None:
             raise CommandError(f"{PATCH_TYPES[how]} is not supported by {kind}: {error.message}") from None
         show(item.object, patch_cause(session, item.place, params) or result)
 
-    def work_locally(item: Object) -> None:
+    def show_patched(item: Object) -> None:
         show(item, _patch_locally(item, how, body))
 
     def show(old: Object, new: Object) -> None:
@@ -52,9 +52,9 @@ def _patch(session: Session, line: Line) -> None:
 
     if flags.local:
         for _, item in documents(session, flags):
-            work_locally(item)
+            show_patched(item)
         return
-    change = work if dry_run(flags) != "client" else lambda item: work_locally(item.object)
+    change = patch_on_server if dry_run(flags) != "client" else lambda item: show_patched(item.object)
     if not flags.filename:
         for_each(session, line, change)
         return

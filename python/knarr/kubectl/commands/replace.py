@@ -61,7 +61,7 @@ def _validate_flags(flags: Flags) -> None:
 
 
 def _put(session: Session, place: Place, wanted: Object, params: dict[str, str]) -> Object:
-    """Replace the object. Without a version in the file, replace whatever there is."""
+    """Replace the object. If the file has no resourceVersion, use the current one."""
     require_name(place)
     path = place.path(session.flags.subresource)
     if not wanted["metadata"].get("resourceVersion"):

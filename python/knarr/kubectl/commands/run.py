@@ -125,8 +125,8 @@ def _labels(flags: Flags, name: str) -> dict[str, str]:
 
 
 def _annotations(flags: Flags) -> dict[str, str]:
-    if wrong := [text for text in flags.annotations if "=" not in text[1:]]:
-        raise CommandError(f"invalid annotations format: {', '.join(wrong)}")
+    if invalid := [text for text in flags.annotations if "=" not in text[1:]]:
+        raise CommandError(f"invalid annotations format: {', '.join(invalid)}")
     return dict(text.split("=", 1) for text in flags.annotations)
 
 

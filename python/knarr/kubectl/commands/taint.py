@@ -64,8 +64,8 @@ def _split_arguments(words: list[str]) -> tuple[list[str], list[str]]:
     about = ["=" in word or ":" in word or word.endswith("-") for word in words]
     first = about.index(True) if True in about else len(words)
     if not all(about[first:]):
-        wrong = words[first + about[first:].index(False)]
-        raise CommandError(f"all resources must be specified before taint changes: {wrong}")
+        invalid = words[first + about[first:].index(False)]
+        raise CommandError(f"all resources must be specified before taint changes: {invalid}")
     if not first:
         raise CommandError("one or more resources must be specified as <resource> <name>")
     if first == len(words):
@@ -117,8 +117,8 @@ def _parse_taint(text: str) -> Object:
         raise CommandError(f"invalid taint effect: {effect}, unsupported taint effect")
     if "=" in value:
         raise CommandError(f"invalid taint spec: {text}")
-    if wrong := (label_value(value) if equals else []) or qualified_name(key):
-        raise CommandError(f"invalid taint spec: {text}, {'; '.join(wrong)}")
+    if problems := (label_value(value) if equals else []) or qualified_name(key):
+        raise CommandError(f"invalid taint spec: {text}, {'; '.join(problems)}")
     return {"key": key} | non_empty(value=value, effect=effect)
 
 

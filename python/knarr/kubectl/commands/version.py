@@ -67,9 +67,9 @@ def _warn_if_version_skew(session: Session, server: Object) -> None:
     ours = [int(part) for part in VERSION.removeprefix("v").split(".")[:2]]
     theirs = [int(part) for part in server["gitVersion"].removeprefix("v").split(".")[:2]]
     if ours[0] != theirs[0] or abs(ours[1] - theirs[1]) > _SKEW_MAX:
-        said = f"client ({ours[0]}.{ours[1]}) and server ({theirs[0]}.{theirs[1]})"
+        text = f"client ({ours[0]}.{ours[1]}) and server ({theirs[0]}.{theirs[1]})"
         session.warn(
-            f"Warning: version difference between {said} exceeds the supported minor version skew of +/-{_SKEW_MAX}"
+            f"Warning: version difference between {text} exceeds the supported minor version skew of +/-{_SKEW_MAX}"
         )
 
 

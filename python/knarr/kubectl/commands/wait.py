@@ -31,7 +31,7 @@ from knarr.kubectl.resource.builder import (
 from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, states, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
-_POLL: Final = 0.5  # seconds between checks for an object that does not exist yet
+_POLL_SECONDS: Final = 0.5  # seconds between checks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 
 
@@ -44,7 +44,7 @@ def _wait(session: Session, line: Line) -> None:
         return _check_files(session, line, test, show)
     end = time.monotonic() + (FOREVER_SECONDS if flags.timeout < 0 else flags.timeout)
     if word == "create":
-        _until_created(session, line, end)
+        _wait_until_created(session, line, end)
     errors: list[Exception] = []
     count = 0
     for place in find_places(session, line):
@@ -94,7 +94,7 @@ def condition(text: str) -> Test:
 # ---- waiting ----
 
 
-def _until_created(session: Session, line: Line, end: float) -> None:
+def _wait_until_created(session: Session, line: Line, end: float) -> None:
     while True:
         try:
             if any([bool(fetch(session, place, line.flags)) for place in find_places(session, line)]):
@@ -103,11 +103,11 @@ def _until_created(session: Session, line: Line, end: float) -> None:
             pass
         if time.monotonic() >= end:
             raise CommandError("timed out waiting for the condition")
-        time.sleep(_POLL)
+        time.sleep(_POLL_SECONDS)
 
 
 def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
-    """The object as soon as it passes the test. Raises NotFound, CommandError."""
+    """Wait until the object passes the test, and return it. Raises NotFound, CommandError."""
     for found in states(session, item.place, seconds_left(end)):
         if found is None:
             found = session.get(item.place.path())  # raises NotFound, unless the object was recreated

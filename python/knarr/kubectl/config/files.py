@@ -38,7 +38,7 @@ PATH_FIELDS: Final = {
 
 
 class Kubeconfigs:
-    """The merged content. sections: name -> content of each entry, per list."""
+    """The merged kubeconfig files. `sections` holds the clusters, contexts and users by name."""
 
     def __init__(self, session: Session) -> None:
         self.files = session.kubeconfigs
@@ -63,7 +63,7 @@ class Kubeconfigs:
         return next((file for file in self.files if file.exists()), self.files[-1])
 
     def document(self) -> Object:
-        """Everything in one document."""
+        """Return the merged kubeconfig as one document."""
         return _build_document(self.rest | {"current-context": self.current}, self.sections)
 
     def folder(self, section: str, name: str) -> Path:
@@ -71,7 +71,7 @@ class Kubeconfigs:
         return self._origins[section, name].parent.absolute()
 
     def put(self, section: str, name: str, content: Object, *, relative: bool = True) -> None:
-        """Create or replace an entry. relative: write file names relative to the kubeconfig."""
+        """Create or replace an entry. With `relative`, file names are written relative to the kubeconfig."""
         file = self._origins.get((section, name), self.default)
         if relative:
             folder = file.parent.absolute()
@@ -89,7 +89,7 @@ class Kubeconfigs:
         _rewrite(file, lambda document, sections: sections[section].update({new: sections[section].pop(old)}))
 
     def set_field(self, name: str, value: object) -> None:
-        """Change a field outside of the lists. An empty value clears it in the file that has it."""
+        """Set a top-level field. An empty value clears it in the file that has it."""
         holders = (file for file in self.files if _read(file).get(name))
         file = self.default if value or self.explicit else next(holders, self.default)
         _rewrite(file, lambda document, sections: document.update({name: value}))

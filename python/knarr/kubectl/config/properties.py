@@ -48,7 +48,7 @@ def parse(text: str) -> Property:
 
 
 def parse_value(kind: Any, text: str, *, raw: bool = False) -> object:
-    """Parse a property's value. raw: bytes are given as they are, not as base64. Raises CommandError."""
+    """Parse a property's value. Bytes are given as base64, unless `raw` is set. Raises CommandError."""
     if kind is bool:
         if text not in ("1", "t", "T", "TRUE", "true", "True", "0", "f", "F", "FALSE", "false", "False"):
             raise CommandError(f'strconv.ParseBool: parsing "{text}": invalid syntax')
@@ -66,7 +66,7 @@ def parse_value(kind: Any, text: str, *, raw: bool = False) -> object:
 
 
 def set_property(config: Kubeconfigs, wanted: Property, new: object) -> None:
-    """Store a value. None: remove the field, the entry or the section. Raises CommandError."""
+    """Set a property, or remove it if `new` is None. Raises CommandError."""
     if not wanted.section:
         config.set_field(wanted.path[0], new or "" if len(wanted.path) == 1 else {wanted.path[1]: new} if new else {})
         return

@@ -27,7 +27,7 @@ def describe_service_account(subject: Subject, text: Text) -> None:
     missing: set[str] = set()
     try:
         secrets = subject.search("secrets")
-    except ApiError:  # whoever may not read Secrets still gets their names
+    except ApiError:  # without access to Secrets, show only their names
         pass
     else:
         tokens = [each["metadata"]["name"] for each in secrets if _is_token(each, subject)]
@@ -129,36 +129,36 @@ def describe_signing_request(subject: Subject, text: Text) -> None:
         text.field("Requested Duration", duration(spec["expirationSeconds"]))
     text.field("Status", _format_csr_status(subject.status))
 
-    def listed(title: str, values: Sequence[str]) -> None:
+    def write_values(title: str, values: Sequence[str]) -> None:
         for at, value in enumerate(values):
             text.row("", "" if at else f"{title}:", value)
 
-    def named(kind: x509.ObjectIdentifier) -> list[str]:
+    def subject_values(kind: x509.ObjectIdentifier) -> list[str]:
         return [str(each.value) for each in request.subject.get_attributes_for_oid(kind)]
 
     text.row("Subject:")
     names = x509.NameOID
-    listed("Common Name", named(names.COMMON_NAME)[-1:] or [""])
-    listed("Serial Number", named(names.SERIAL_NUMBER)[-1:] or [""])
-    listed("Organization", named(names.ORGANIZATION_NAME))
-    listed("Organizational Unit", named(names.ORGANIZATIONAL_UNIT_NAME))
-    listed("Country", named(names.COUNTRY_NAME))
-    listed("Locality", named(names.LOCALITY_NAME))
-    listed("Province", named(names.STATE_OR_PROVINCE_NAME))
-    listed("StreetAddress", named(names.STREET_ADDRESS))
-    listed("PostalCode", named(names.POSTAL_CODE))
+    write_values("Common Name", subject_values(names.COMMON_NAME)[-1:] or [""])
+    write_values("Serial Number", subject_values(names.SERIAL_NUMBER)[-1:] or [""])
+    write_values("Organization", subject_values(names.ORGANIZATION_NAME))
+    write_values("Organizational Unit", subject_values(names.ORGANIZATIONAL_UNIT_NAME))
+    write_values("Country", subject_values(names.COUNTRY_NAME))
+    write_values("Locality", subject_values(names.LOCALITY_NAME))
+    write_values("Province", subject_values(names.STATE_OR_PROVINCE_NAME))
+    write_values("StreetAddress", subject_values(names.STREET_ADDRESS))
+    write_values("PostalCode", subject_values(names.POSTAL_CODE))
     try:
         others = request.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return
     text.row("Subject Alternative Names:")
-    listed("DNS Names", others.get_values_for_type(x509.DNSName))
-    listed("Email Addresses", others.get_values_for_type(x509.RFC822Name))
-    listed("URIs", others.get_values_for_type(x509.UniformResourceIdentifier))
-    listed("IP Addresses", [str(address) for address in others.get_values_for_type(x509.IPAddress)])
+    write_values("DNS Names", others.get_values_for_type(x509.DNSName))
+    write_values("Email Addresses", others.get_values_for_type(x509.RFC822Name))
+    write_values("URIs", others.get_values_for_type(x509.UniformResourceIdentifier))
+    write_values("IP Addresses", [str(address) for address in others.get_values_for_type(x509.IPAddress)])
 
 
 def _format_csr_status(status: Object) -> str:
     found = {each["type"] for each in status.get("conditions") or []}
-    said = "Denied" if "Denied" in found else "Approved" if "Approved" in found else "Pending"
-    return said + (",Failed" if "Failed" in found else "") + (",Issued" if status.get("certificate") else "")
+    text = "Denied" if "Denied" in found else "Approved" if "Approved" in found else "Pending"
+    return text + (",Failed" if "Failed" in found else "") + (",Issued" if status.get("certificate") else "")

@@ -16,17 +16,17 @@ ZERO: Final = Quantity(0)
 
 
 def pod_requests(pod: Object) -> Amounts:
-    """The requests of all containers that run at the same time. While one is resized, the larger amount counts."""
+    """The pod's peak requests. While a container is resized, the larger of its old and new amounts counts."""
     spec, status = pod["spec"], pod.get("status") or {}
     statuses = [*(status.get("containerStatuses") or []), *(status.get("initContainerStatuses") or [])]
     first = {each["name"] for each in spec.get("initContainers") or [] if not _is_sidecar(each)}
     actual = {each["name"]: each for each in statuses if each.get("resources") and each["name"] not in first}
-    refused = any(
+    is_infeasible = any(
         each["type"] == "PodResizePending" and each.get("reason") == "Infeasible"
         for each in status.get("conditions") or []
     )
 
-    def of(container: Object) -> Amounts:
+    def amounts_of(container: Object) -> Amounts:
         wanted = _parse_amounts((container.get("resources") or {}).get("requests"))
         found = actual.get(container["name"])
         if found is None:
@@ -34,9 +34,9 @@ def pod_requests(pod: Object) -> Amounts:
         now = _max_per_resource(
             _parse_amounts(found["resources"].get("requests")), _parse_amounts(found.get("allocatedResources"))
         )
-        return now if refused else _max_per_resource(wanted, now)
+        return now if is_infeasible else _max_per_resource(wanted, now)
 
-    return sum_amounts([_peak_total(spec, of), _parse_amounts(spec.get("overhead"))])
+    return sum_amounts([_peak_total(spec, amounts_of), _parse_amounts(spec.get("overhead"))])
 
 
 def pod_limits(pod: Object) -> Amounts:
@@ -46,18 +46,18 @@ def pod_limits(pod: Object) -> Amounts:
     return sum_amounts([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
 
 
-def _peak_total(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
+def _peak_total(spec: Object, amounts_of: Callable[[Object], Amounts]) -> Amounts:
     """The most that containers use at the same time: all regular ones with the sidecars, or an init container with the
     sidecars that started before it."""
     sidecars: Amounts = {}
     peak: Amounts = {}
     for container in spec.get("initContainers") or []:
         if _is_sidecar(container):
-            sidecars = sum_amounts([sidecars, of(container)])
+            sidecars = sum_amounts([sidecars, amounts_of(container)])
             peak = _max_per_resource(peak, sidecars)
         else:
-            peak = _max_per_resource(peak, sum_amounts([of(container), sidecars]))
-    return _max_per_resource(sum_amounts([*map(of, spec["containers"]), sidecars]), peak)
+            peak = _max_per_resource(peak, sum_amounts([amounts_of(container), sidecars]))
+    return _max_per_resource(sum_amounts([*map(amounts_of, spec["containers"]), sidecars]), peak)
 
 
 def _is_sidecar(container: Object) -> bool:
@@ -73,7 +73,6 @@ def sum_amounts(found: Iterable[Amounts]) -> Amounts:
 
 
 def _max_per_resource(first: Amounts, second: Amounts) -> Amounts:
-    """The larger amount of each resource."""
     return first | {name: amount for name, amount in second.items() if name not in first or amount > first[name]}
 
 

@@ -14,7 +14,7 @@ from knarr.kubectl.describe.values import format_bool, format_local_time, join_v
 from knarr.kubectl.session import Object
 
 #: The fields of a pod whose values kubectl looks up for the environment.
-_KNOWN: Final = ("metadata.name", "metadata.namespace")
+_RESOLVED_FIELDS: Final = ("metadata.name", "metadata.namespace")
 
 
 def describe_containers(
@@ -55,8 +55,7 @@ def _describe_basic_info(text: Text, container: Object, status: Object | None) -
 
 
 def describe_seccomp(text: Text, inside: Text, secured: Object) -> None:
-    """Describe a seccomp profile. secured: a container, or a pod's spec. inside: where the name of a local profile
-    goes."""
+    """Describe the seccomp profile of a container or pod spec. A localhost profile's name is written to `inside`."""
     profile = (secured.get("securityContext") or {}).get("seccompProfile")
     if profile:
         text.field("SeccompProfile", profile["type"])
@@ -160,7 +159,7 @@ def _describe_value_source(source: Object, container: Object, pod: Object | None
     match source:
         case {"fieldRef": found}:
             path = found["fieldPath"]
-            value = pod["metadata"].get(path.removeprefix("metadata."), "") if pod and path in _KNOWN else ""
+            value = pod["metadata"].get(path.removeprefix("metadata."), "") if pod and path in _RESOLVED_FIELDS else ""
             return (f"{value} ({found.get('apiVersion', '')}:{path})",)
         case {"resourceFieldRef": found}:
             name = found["resource"]

@@ -11,14 +11,14 @@ from knarr.kubectl.describe.subject import Subject, events, write_events
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.session import Object, Place, Session
 
-#: Importing them registers their kinds.
+#: Importing these modules registers their describers.
 _FILES = (access, network, nodes, pods, policies, scaling, settings, storage, workloads)
 
 _GENERIC = Describer(generic, (), events)
 
 
 def readable(session: Session, place: Place) -> Place:
-    """The same place in the version of the API that the description is written for."""
+    """Convert a place to the API version that the kind's describer supports."""
     resource = place.served.resource
     known = KINDS.get((resource.group, resource.kind), _GENERIC)
     for version in known.versions:

@@ -40,9 +40,9 @@ def describe_service(subject: Subject, text: Text) -> None:
     text.optional("External IPs", join_values(spec.get("externalIPs"), ","))
     text.optional("Desired LoadBalancer IP", spec.get("loadBalancerIP"))
     text.optional("External Name", spec.get("externalName"))
-    balanced = (subject.status.get("loadBalancer") or {}).get("ingress")
-    if balanced:
-        text.field("LoadBalancer Ingress", join_values([_balancer_address(each) for each in balanced]))
+    load_balancers = (subject.status.get("loadBalancer") or {}).get("ingress")
+    if load_balancers:
+        text.field("LoadBalancer Ingress", join_values([_balancer_address(each) for each in load_balancers]))
     try:
         slices = _list_endpoint_slices(subject, subject.name)
     except ApiError:  # describe the Service without endpoints
@@ -148,8 +148,8 @@ def describe_ingress(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
     text.field("Labels", *label_lines(subject.meta.get("labels")))
     text.field("Namespace", subject.namespace)
-    balanced = (subject.status.get("loadBalancer") or {}).get("ingress") or []
-    addresses = {each.get("ip") or each.get("hostname") or "" for each in balanced} - {""}
+    load_balancers = (subject.status.get("loadBalancer") or {}).get("ingress") or []
+    addresses = {each.get("ip") or each.get("hostname") or "" for each in load_balancers} - {""}
     text.field("Address", ",".join(sorted(addresses)))
     text.field("Ingress Class", spec.get("ingressClassName", "<none>"))
     default = _format_backend(subject, spec["defaultBackend"]) if spec.get("defaultBackend") else "<default>"
@@ -172,7 +172,7 @@ def describe_ingress(subject: Subject, text: Text) -> None:
 
 
 def _format_backend(subject: Subject, backend: Object) -> str:
-    """`web:80 (10.0.0.1:8080)`, or the object that gets the requests."""
+    """Format a Service backend as `web:80 (10.0.0.1:8080)`, and a resource backend by its kind and name."""
     wanted = backend.get("service")
     if not wanted:
         other = backend.get("resource")
@@ -180,15 +180,15 @@ def _format_backend(subject: Subject, backend: Object) -> str:
             return ""
         return f"APIGroup: {other.get('apiGroup', '<none>')}, Kind: {other['kind']}, Name: {other['name']}"
     number, name = (wanted.get("port") or {}).get("number"), (wanted.get("port") or {}).get("name", "")
-    said = f"{wanted['name']}:{number or name}"
+    text = f"{wanted['name']}:{number or name}"
     try:
         slices = _list_endpoint_slices(subject, wanted["name"])
         found = subject.session.get(f"/api/v1/namespaces/{subject.namespace}/services/{wanted['name']}")
     except ApiError as error:
-        return f"{said} (<error: {error.message}>)"
+        return f"{text} (<error: {error.message}>)"
     ports = found["spec"].get("ports") or []
     matching = [port for port in ports if (port["port"] == number if number else port.get("name") == name)]
-    return f"{said} ({_format_endpoints(slices, matching[-1].get('name', '') if matching else '')})"
+    return f"{text} ({_format_endpoints(slices, matching[-1].get('name', '') if matching else '')})"
 
 
 @describes("networking.k8s.io", "IngressClass")
@@ -247,18 +247,18 @@ def describe_network_policy(subject: Subject, text: Text) -> None:
     )
     inside.row(f"PodSelector:     {chosen}")
     types = spec.get("policyTypes") or []
-    for way, peers, about in (("ingress", "from", "source"), ("egress", "to", "destination")):
-        if way.capitalize() in types:
-            inside.row(f"Allowing {way} traffic:")
-            _describe_policy_rules(text.inside(4), spec.get(way) or [], way, peers, about)
+    for direction, peers, peer_role in (("ingress", "from", "source"), ("egress", "to", "destination")):
+        if direction.capitalize() in types:
+            inside.row(f"Allowing {direction} traffic:")
+            _describe_policy_rules(text.inside(4), spec.get(direction) or [], direction, peers, peer_role)
         else:
-            inside.row(f"Not affecting {way} traffic")
+            inside.row(f"Not affecting {direction} traffic")
     inside.row(f"Policy Types: {join_values(types) or '<none>'}")
 
 
-def _describe_policy_rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str) -> None:
+def _describe_policy_rules(text: Text, rules: Sequence[Object], direction: str, peers: str, peer_role: str) -> None:
     if not rules:
-        text.row(f"<none> (Selected pods are isolated for {way} connectivity)")
+        text.row(f"<none> (Selected pods are isolated for {direction} connectivity)")
     for at, rule in enumerate(rules):
         if at:
             text.row("----------")
@@ -271,7 +271,7 @@ def _describe_policy_rules(text: Text, rules: Sequence[Object], way: str, peers:
             else:
                 text.row(f"To Port: {first}/{protocol}")
         if not rule.get(peers):
-            text.row(f"{peers.capitalize()}: <any> (traffic not restricted by {about})")
+            text.row(f"{peers.capitalize()}: <any> (traffic not restricted by {peer_role})")
         for peer in rule.get(peers) or []:
             _describe_peer(text.section(peers.capitalize()), peer)
 

@@ -98,8 +98,8 @@ def _describe_lease(subject: Subject, text: Text) -> None:
 
 
 def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> None:
-    """Each pod's share of the node, and that of all together."""
-    room = {name: Quantity(amount) for name, amount in allocatable.items()}
+    """Write each pod's requests and limits, and their totals, as percentages of the node."""
+    capacity = {name: Quantity(amount) for name, amount in allocatable.items()}
     text.field("Non-terminated Pods", f"({len(pods)} in total)")
     head = ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age")
     wanted = [(pod_requests(pod), pod_limits(pod)) for pod in pods]
@@ -108,7 +108,7 @@ def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatabl
             pod["metadata"]["namespace"],
             pod["metadata"]["name"],
             "",
-            *(_format_with_percent(each, name, room) for name in ("cpu", "memory") for each in amounts),
+            *(_format_with_percent(each, name, capacity) for name in ("cpu", "memory") for each in amounts),
             age(pod["metadata"].get("creationTimestamp")),
         )
         for pod, amounts in zip(pods, wanted, strict=True)
@@ -118,15 +118,15 @@ def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatabl
     inside = text.inside()
     inside.row("(Total limits may be over 100 percent, i.e., overcommitted.)")
     both = sum_amounts(each for each, _ in wanted), sum_amounts(each for _, each in wanted)
-    huge = sorted(name for name in room if name.startswith(_HUGE_PAGES))
-    others = sorted(set(room) - {*_STANDARD, *huge, "pods"})
-    rows = [(name, *(_format_with_percent(each, name, room) for each in both)) for name in (*_STANDARD, *huge)]
+    huge = sorted(name for name in capacity if name.startswith(_HUGE_PAGES))
+    others = sorted(set(capacity) - {*_STANDARD, *huge, "pods"})
+    rows = [(name, *(_format_with_percent(each, name, capacity) for each in both)) for name in (*_STANDARD, *huge)]
     rows += [(name, *(str(each.get(name, ZERO)) for each in both)) for name in others]
     inside.table(("Resource", "Requests", "Limits"), rows)
 
 
-def _format_with_percent(amounts: Amounts, name: str, room: Amounts) -> str:
+def _format_with_percent(amounts: Amounts, name: str, capacity: Amounts) -> str:
     """Format an amount with its percentage of the node: `100m (5%)`."""
-    amount, whole = amounts.get(name, ZERO), room.get(name, ZERO)
+    amount, whole = amounts.get(name, ZERO), capacity.get(name, ZERO)
     part = amount.milli / whole.milli if name == "cpu" and whole else amount.value / whole.value if whole else 0
     return f"{amount} ({int(part * 100)}%)"

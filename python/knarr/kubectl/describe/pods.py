@@ -70,7 +70,7 @@ def describe_pod(subject: Subject, text: Text) -> None:
 
 
 def describe_deleted_pod(session: Session, pod: Object, error: ApiError) -> str:
-    """What is known about a pod that no longer exists, or "". error: the server's answer to the request for it."""
+    """Describe a deleted pod by its Events and the server's `error`. Returns "" if it has no Events."""
     if (pod["apiVersion"], pod["kind"]) != ("v1", "Pod"):
         return ""
     subject, text = Subject(session, pod, 0), Text()
@@ -103,7 +103,6 @@ def _describe_conditions(text: Text, title: str, found: dict[str, str]) -> None:
 
 
 def write_controlled_by(text: Text, meta: Object) -> None:
-    """The object that manages this one, if any."""
     if owner := find_controller(meta.get("ownerReferences")):
         text.field("Controlled By", f"{owner['kind']}/{owner['name']}")
 
@@ -116,11 +115,11 @@ def _describe_placement(text: Text, spec: Object) -> None:
 
 def _format_toleration(found: Object) -> str:
     key, value, effect = found.get("key", ""), found.get("value", ""), found.get("effect", "")
-    said = key + (f"={value}" if value else "") + (f":{effect}" if effect else "")
+    text = key + (f"={value}" if value else "") + (f":{effect}" if effect else "")
     if found.get("operator") == "Exists" and not value:
-        said += " op=Exists" if said else "op=Exists"
+        text += " op=Exists" if text else "op=Exists"
     seconds = found.get("tolerationSeconds")
-    return said if seconds is None else f"{said} for {seconds}s"
+    return text if seconds is None else f"{text} for {seconds}s"
 
 
 def _describe_topology_spread(text: Text, spec: Object) -> None:
@@ -136,7 +135,6 @@ def _describe_topology_spread(text: Text, spec: Object) -> None:
 
 
 def describe_pod_template(text: Text, found: Object) -> None:
-    """The pod template of a workload."""
     meta, spec = found.get("metadata") or {}, found["spec"]
     inside = text.section("Pod Template")
     inside.field("Labels", *label_lines(meta.get("labels")))
@@ -153,7 +151,7 @@ def describe_pod_template(text: Text, found: Object) -> None:
 
 
 def phase_counts(subject: Subject, labels: str) -> str:
-    """How many of the pods that a workload controls are in each phase. labels: selects them. Raises ApiError."""
+    """Count a workload's pods by phase. `labels` is the workload's selector. Raises ApiError."""
     pods = subject.search("pods", labelSelector=labels)
     phases = [(pod.get("status") or {}).get("phase") for pod in pods if subject.controls(pod)]
     names = {"Running": "Running", "Waiting": "Pending", "Succeeded": "Succeeded", "Failed": "Failed"}

@@ -106,7 +106,7 @@ def describe_quota(subject: Subject, text: Text) -> None:
 
 
 def _format_like_limit(used: str, hard: str) -> str:
-    """The used amount with the kind of suffix that the limit has."""
+    """Format the used amount in binary units if the limit has them, and otherwise in decimal units."""
     if used.endswith("i") == hard.endswith("i"):
         return used
     value = Quantity(used).value

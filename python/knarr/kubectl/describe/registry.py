@@ -1,4 +1,4 @@
-"""Which function describes which kind. A kind without one is described by its fields."""
+"""Maps each kind to its describer. generic.py describes all other kinds."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Describer(NamedTuple):
     events: Events | None  # finds the events; None if kubectl shows none for this kind
 
 
-#: By API group and kind.
+#: The describers, by API group and kind.
 KINDS: Final[dict[tuple[str, str], Describer]] = {}
 
 

@@ -38,7 +38,7 @@ def describe_autoscaler(subject: Subject, text: Text) -> None:
 
 
 def _describe_metric(text: Text, metric: Object, measured: Object) -> None:
-    """Describe one metric. measured: the entry of the status for the same metric, or {}."""
+    """Describe one metric. `measured` is its entry in the status, or {}."""
     kind = metric["type"]
     field = field_name(kind)
     if field not in metric:

@@ -63,7 +63,7 @@ def describe_volume_claim(subject: Subject, text: Text) -> None:
 
 
 def _pods_using_claim(subject: Subject) -> list[str]:
-    """The pods that mount the claim, and the one that it was made for."""
+    """The names of the pods that mount or own the claim."""
     owners = {owner["uid"] for owner in subject.meta.get("ownerReferences") or [] if owner["kind"] == "Pod"}
     return [
         pod["metadata"]["name"]

@@ -49,12 +49,12 @@ class Subject:
         return controller is not None and controller["uid"] == self.meta["uid"]
 
     def search(self, plural: str, api: str = "/api/v1", **query: str) -> list[Object]:
-        """Objects of the same namespace. query: labelSelector, fieldSelector. Raises ApiError."""
-        area = f"/namespaces/{self.namespace}" if self.namespace else ""
+        """List objects in the subject's namespace. `query` may hold selectors. Raises ApiError."""
+        scope = f"/namespaces/{self.namespace}" if self.namespace else ""
         query["limit"] = str(self.chunk or "")
         found: list[Object] = []
         while True:
-            page = self.session.get(f"{api}{area}/{plural}", query)
+            page = self.session.get(f"{api}{scope}/{plural}", query)
             found += page.get("items") or []
             query["continue"] = page["metadata"].get("continue", "")
             if not query["continue"]:
@@ -67,15 +67,14 @@ def events(subject: Subject) -> list[Object]:
 
 
 def events_about(subject: Subject, **involved: str) -> list[Object]:
-    """Find an object's events. involved: fields of involvedObject, besides name and namespace. "" stands for any
-    value."""
+    """Find Events by the subject's name and namespace, and by those `involved` fields that are not empty."""
     fields = {"name": subject.name, "namespace": subject.namespace} | {
         key: text for key, text in involved.items() if text
     }
     query = ",".join(f"involvedObject.{key}={text}" for key, text in fields.items())
     try:
         return subject.search("events", fieldSelector=query)
-    except ApiError:  # whoever may not read events still gets the rest
+    except ApiError:  # without access to Events, describe the object without them
         return []
 
 

@@ -26,7 +26,7 @@ class Text:
         self._blocks[-1].append(self._indent + "\t".join(format_value(cell) for cell in cells))
 
     def field(self, name: str, *values: Any) -> None:
-        """`Name:  value`. Each further value gets a line of its own. Without any, the value is <none>."""
+        """Write `Name:  value`, with one line for each further value, or `<none>` without values."""
         first, *more = values or ("<none>",)
         self.row(f"{name}:", first)
         for value in more:

@@ -140,7 +140,7 @@ _MISSING: Final[dict[str, object]] = {
 
 
 def describe_volumes(text: Text, found: Sequence[Object], step: int) -> None:
-    """The volumes of a pod. step: the indentation of the names, and that of their details from there."""
+    """Describe a pod's volumes. Each level is indented by `step` spaces."""
     if not found:
         text.field("Volumes")
         return
@@ -151,8 +151,8 @@ def describe_volumes(text: Text, found: Sequence[Object], step: int) -> None:
 
 
 def describe_volume_source(text: Text, volume: Object, *, persistent: bool = False) -> None:
-    """Describe a volume source. persistent: it belongs to a PersistentVolume."""
-    for name, write in _SPECIAL.items():
+    """Describe the source of a pod's volume, or with `persistent` that of a PersistentVolume."""
+    for name, write in _CUSTOM_DESCRIBERS.items():
         if name in volume:
             return write(text, volume[name])
     kind = next((kind for kind in _TYPES if kind in volume), None)
@@ -246,7 +246,7 @@ def _describe_ephemeral(text: Text, volume: Object) -> None:
         write_claim_fields(text, template, template=True)
 
 
-_SPECIAL: Final[Mapping[str, Callable[[Text, Object], None]]] = {
+_CUSTOM_DESCRIBERS: Final[Mapping[str, Callable[[Text, Object], None]]] = {
     "emptyDir": _describe_empty_dir,
     "projected": _describe_projected,
     "downwardAPI": _describe_downward_api,
@@ -276,7 +276,7 @@ def storage_class(volume: Object) -> str:
 def write_claim_fields(text: Text, found: Object, *, template: bool = False) -> None:
     """A PersistentVolumeClaim, or the template of one, which has neither a name nor a status."""
     meta, spec, status = found.get("metadata") or {}, found["spec"], found.get("status") or {}
-    indent = "    " if template else ""  # of labels and annotations: kubectl indents them twice
+    indent = "    " if template else ""  # kubectl indents a template's labels and annotations twice
     if not template:
         text.field("Name", meta["name"])
         text.field("Namespace", meta["namespace"])

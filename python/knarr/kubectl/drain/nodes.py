@@ -1,4 +1,4 @@
-"""The nodes that cordon, uncordon and drain are about."""
+"""Selects, cordons and uncordons nodes."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ _DESCRIPTION_INDENT: Final = 5
 
 
 class V2Explainer:
-    """Explains a schema. recursive: list the fields of fields, without descriptions."""
+    """Explains a schema. With `recursive`, it lists nested fields without their descriptions."""
 
     def __init__(self, document: Object, *, recursive: bool) -> None:
         self._definitions: Object = document["definitions"]
@@ -48,7 +48,7 @@ class V2Explainer:
         return field
 
     def _schema_chain(self, schema: Object) -> Iterator[Object]:
-        """The schema, and those that it leads to: of a reference, of a list's items, of a map's values."""
+        """Yield the schema, and then follow references, list items and map values to the innermost schema."""
         while True:
             yield schema
             inner = schema.get("items") or schema.get("additionalProperties")
@@ -75,32 +75,32 @@ class V2Explainer:
     def _format_model(self, schema: Object, path: Sequence[str]) -> str:
         chain = list(self._schema_chain(schema))
         has_fields = "properties" in chain[-1]
-        said = ""
+        text = ""
         if path and (has_fields or chain[-1].get("type")):
-            said = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type_name(schema)}>\n\n"
+            text = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type_name(schema)}>\n\n"
         abouts = [each.get("description") or "" for each in chain]
         parts = [("\n" if at else "") + _indent(about, _DESCRIPTION_INDENT) for at, about in enumerate(abouts) if about]
-        said += "DESCRIPTION:\n" + ("".join(parts) or _indent("<empty>", _DESCRIPTION_INDENT))
-        return said + ("\nFIELDS:\n" + self._format_fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
+        text += "DESCRIPTION:\n" + ("".join(parts) or _indent("<empty>", _DESCRIPTION_INDENT))
+        return text + ("\nFIELDS:\n" + self._format_fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
     def _format_fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
         """List a schema's fields. known: the enclosing schemas, to stop recursion."""
-        said = ""
+        text = ""
         properties = schema.get("properties") or {}
         for name in sorted(properties):
             field = properties[name]
-            said += f"{' ' * indent}{name}\t<{self._type_name(field)}>"
+            text += f"{' ' * indent}{name}\t<{self._type_name(field)}>"
             if self._recursive:
                 *_, inner = self._schema_chain(field)
-                said += "\n" + (
+                text += "\n" + (
                     ""
                     if id(inner) in known
                     else self._format_fields(inner, indent + _FIELD_INDENT, (*known, id(inner)))
                 )
             else:
-                said += " -required-\n" if name in schema.get("required", ()) else "\n"
-                said += _indent(field.get("description") or "", indent + _DESCRIPTION_INDENT - _FIELD_INDENT) + "\n"
-        return said
+                text += " -required-\n" if name in schema.get("required", ()) else "\n"
+                text += _indent(field.get("description") or "", indent + _DESCRIPTION_INDENT - _FIELD_INDENT) + "\n"
+        return text
 
 
 def _indent(text: str, indent: int) -> str:

@@ -16,11 +16,10 @@ from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.session import Object
 
 _WIDTH: Final = 80
-_ENUM_MAX: Final = 4  # values that a list of fields shows
+_ENUM_MAX: Final = 4  # how many enum values are shown for each field
 
 
 def find_kind_schema(document: Object, group: str, version: str, kind: str) -> Object | None:
-    """The schema of a kind."""
     wanted = {"group": group, "version": version, "kind": kind}
     schemas = document["components"]["schemas"]
     found = (schemas[name] for name in sorted(schemas))
@@ -28,7 +27,7 @@ def find_kind_schema(document: Object, group: str, version: str, kind: str) -> O
 
 
 class Explainer:
-    """Explains a schema. recursive: list the fields of fields, without descriptions."""
+    """Explains a schema. With `recursive`, it lists nested fields without their descriptions."""
 
     def __init__(self, document: Object, *, recursive: bool) -> None:
         self._document = document
@@ -79,23 +78,23 @@ class Explainer:
             return ""
         known |= {name} if name else set()
         properties = resolved.get("properties") or {}
-        said = ""
+        text = ""
         for field in sorted(properties):
-            said += self._format_field(field, properties[field], level, required=field in resolved.get("required", ()))
+            text += self._format_field(field, properties[field], level, required=field in resolved.get("required", ()))
             if self._recursive:
-                said += self._format_fields(properties[field], level + 1, known)
-        return said + "".join(self._format_fields(part, level, known) for part in self._subschemas(resolved))
+                text += self._format_fields(properties[field], level + 1, known)
+        return text + "".join(self._format_fields(part, level, known) for part in self._subschemas(resolved))
 
     def _format_field(self, name: str, schema: Object, level: int, *, required: bool) -> str:
         indent = "  " * level
-        said = f"{indent}{name}\t<{self._type_name(schema)}>{' -required-' if required else ''}"
+        text = f"{indent}{name}\t<{self._type_name(schema)}>{' -required-' if required else ''}"
         values = [_format_enum_value(value) for value in schema.get("enum") or []]
         if values:
-            said += f"\n{indent}enum: {', '.join(values[:_ENUM_MAX])}{', ....' if len(values) > _ENUM_MAX else ''}"
+            text += f"\n{indent}enum: {', '.join(values[:_ENUM_MAX])}{', ....' if len(values) > _ENUM_MAX else ''}"
         if self._recursive:
-            return f"{said}\n"
+            return f"{text}\n"
         about = wrap(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
-        return f"{said}\n{_indent(about, len(indent) + 2)}\n\n"
+        return f"{text}\n{_indent(about, len(indent) + 2)}\n\n"
 
     def _type_name(self, schema: Object) -> str:
         """The type's name, such as `string`, `[]Container` or `map[string]string`."""
@@ -130,16 +129,16 @@ def _indent(text: str, spaces: int) -> str:
 def wrap(text: str, width: int) -> str:
     """Break lines at spaces. A word that is too long gets no line of its own. Source: mitchellh/go-wordwrap."""
     out, line, spaces, word = "", 0, "", ""
-    for sign in text:
-        if sign == "\n":
+    for char in text:
+        if char == "\n":
             out += spaces + word if word or line + len(spaces) <= width else ""
-            out, line, spaces, word = out + sign, 0, "", ""
-        elif sign.isspace() and sign != "\xa0":
+            out, line, spaces, word = out + char, 0, "", ""
+        elif char.isspace() and char != "\xa0":
             if word:
                 out, line, spaces, word = out + spaces + word, line + len(spaces) + len(word), "", ""
-            spaces += sign
+            spaces += char
         else:
-            word += sign
+            word += char
             if line + len(spaces) + len(word) > width > len(word):
                 out, line, spaces = out + "\n", 0, ""
     return out + spaces + word if word or line + len(spaces) <= width else out

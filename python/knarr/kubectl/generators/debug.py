@@ -36,69 +36,65 @@ _PROBES: Final = {"liveness": "livenessProbe", "readiness": "readinessProbe", "s
 
 @dataclass(frozen=True, slots=True)
 class DebugOptions:
-    """The options of `kubectl debug`.
-    command: for the container; with arguments_only, arguments for its own command.
-    images: new images for the containers of a copy, `*` for all.
-    keep: what a copy retains: labels, annotations, liveness, readiness, startup, init-containers.
-    custom: a strategic merge patch for the container, after the profile."""
+    """The options of `kubectl debug`."""
 
     profile: str
     image: str = ""
     command: Sequence[str] = ()
-    arguments_only: bool = False
+    arguments_only: bool = False  # whether `command` holds only the arguments
     environment: Mapping[str, str] = field(default_factory=dict)
     pull_policy: str = ""
     stdin: bool = False
     tty: bool = False
-    images: Mapping[str, str] = field(default_factory=dict)
-    keep: frozenset[str] = frozenset()
+    images: Mapping[str, str] = field(default_factory=dict)  # new images for a copy, by container; `*` for all
+    keep: frozenset[str] = frozenset()  # what a copy keeps, by the names of the --keep-* flags
     share_processes: bool | None = None
     same_node: bool = False
-    custom: Mapping[str, Any] = field(default_factory=dict)
+    custom: Mapping[str, Any] = field(default_factory=dict)  # a patch for the container, applied after the profile
 
 
-def ephemeral_container(wanted: DebugOptions, name: str, target: str) -> Object:
-    """Build an ephemeral container. target: the container whose processes the new one shall see."""
-    container = _new_container(wanted, name) | ({"targetContainerName": target} if target else {})
-    _apply_profiles(container, wanted, "ephemeral")
+def ephemeral_container(options: DebugOptions, name: str, target: str) -> Object:
+    """Build an ephemeral container that sees the processes of the container `target`."""
+    container = _new_container(options, name) | ({"targetContainerName": target} if target else {})
+    _apply_profiles(container, options, "ephemeral")
     return container
 
 
-def node_pod(wanted: DebugOptions, node: str, pod: str, name: str) -> Object:
-    container = _new_container(wanted, name)
+def node_pod(options: DebugOptions, node: str, pod: str, name: str) -> Object:
+    container = _new_container(options, name)
     spec: Object = {
         "containers": [container],
         "nodeName": node,
         "restartPolicy": "Never",
         "tolerations": [{"operator": "Exists"}],
     }
-    if wanted.profile in _HOST_NAMESPACE_PROFILES:
+    if options.profile in _HOST_NAMESPACE_PROFILES:
         spec |= {"hostNetwork": True, "hostPID": True, "hostIPC": True}
-    if wanted.profile in _HOST_ROOT_PROFILES:
+    if options.profile in _HOST_ROOT_PROFILES:
         spec["volumes"] = [{"name": "host-root", "hostPath": {"path": "/"}}]
         container["volumeMounts"] = [{"name": "host-root", "mountPath": "/host"}]
-    _apply_profiles(container, wanted, "node")
+    _apply_profiles(container, options, "node")
     labels = {"app.kubernetes.io/managed-by": "kubectl-debug"}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod, "labels": labels}, "spec": spec}
 
 
-def copy_pod(wanted: DebugOptions, pod: Object, name: str, container: str) -> Object:
-    """Copy a pod for debugging. name: of the copy. container: a new one, or one of the pod that is changed; "": only
-    the images change. Raises CommandError."""
+def copy_pod(options: DebugOptions, pod: Object, name: str, container: str) -> Object:
+    """Copy a pod under a new `name`, and add or change `container`. If that is "", only the images change. Raises
+    CommandError."""
     spec = deepcopy(pod["spec"])
     spec.pop("ephemeralContainers", None)
-    if wanted.share_processes is not None:
-        spec["shareProcessNamespace"] = wanted.share_processes
-    if not wanted.same_node:
+    if options.share_processes is not None:
+        spec["shareProcessNamespace"] = options.share_processes
+    if not options.same_node:
         spec.pop("nodeName", None)
     for each in spec["containers"]:
-        each["image"] = wanted.images.get(each["name"]) or wanted.images.get("*") or each["image"]
+        each["image"] = options.images.get(each["name"]) or options.images.get("*") or each["image"]
     kept = {key: value for key, value in pod["metadata"].items() if key in ("namespace", "labels", "annotations")}
     copy: Object = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **kept}, "spec": spec}
     if container:
-        changed = _changed_container(wanted, copy, container)
-        _strip_copied_pod(copy, wanted)
-        _apply_profiles(changed, wanted, "copy")
+        changed = _changed_container(options, copy, container)
+        _strip_copied_pod(copy, options)
+        _apply_profiles(changed, options, "copy")
     return copy
 
 
@@ -110,44 +106,44 @@ def may_lack_capabilities(pod: Object, container: Object) -> bool:
     return bool((pod["spec"].get("securityContext") or {}).get("runAsUser") and user != 0 and granted)
 
 
-def _new_container(wanted: DebugOptions, name: str) -> Object:
-    container: Object = {"name": name, "image": wanted.image, "terminationMessagePolicy": "File"}
-    container |= {"stdin": True} if wanted.stdin else {}
-    container |= {"tty": True} if wanted.tty else {}
-    _configure(container, wanted)
+def _new_container(options: DebugOptions, name: str) -> Object:
+    container: Object = {"name": name, "image": options.image, "terminationMessagePolicy": "File"}
+    container |= {"stdin": True} if options.stdin else {}
+    container |= {"tty": True} if options.tty else {}
+    _apply_container_options(container, options)
     return container
 
 
-def _changed_container(wanted: DebugOptions, pod: Object, name: str) -> Object:
+def _changed_container(options: DebugOptions, pod: Object, name: str) -> Object:
     container = container_named(pod, name)
     if container is None:
-        if not wanted.image:
+        if not options.image:
             raise CommandError("you must specify image when creating new container")
-        container = _new_container(wanted, name)
+        container = _new_container(options, name)
         pod["spec"]["containers"].append(container)
         return container
-    if wanted.command and not wanted.arguments_only:
+    if options.command and not options.arguments_only:
         container.pop("args", None)
-    container |= {"stdin": wanted.stdin, "tty": wanted.tty}
-    container |= {"image": wanted.image} if wanted.image else {}
-    _configure(container, wanted)
+    container |= {"stdin": options.stdin, "tty": options.tty}
+    container |= {"image": options.image} if options.image else {}
+    _apply_container_options(container, options)
     return container
 
 
-def _configure(container: Object, wanted: DebugOptions) -> None:
-    if wanted.command:
-        container["args" if wanted.arguments_only else "command"] = list(wanted.command)
-    if wanted.environment:
-        container["env"] = [{"name": name, "value": value} for name, value in wanted.environment.items()]
-    if wanted.pull_policy:
-        container["imagePullPolicy"] = wanted.pull_policy
+def _apply_container_options(container: Object, options: DebugOptions) -> None:
+    if options.command:
+        container["args" if options.arguments_only else "command"] = list(options.command)
+    if options.environment:
+        container["env"] = [{"name": name, "value": value} for name, value in options.environment.items()]
+    if options.pull_policy:
+        container["imagePullPolicy"] = options.pull_policy
 
 
-def _apply_profiles(container: Object, wanted: DebugOptions, style: Style) -> None:
-    _set_security_context(container, wanted.profile, style)
-    if wanted.custom:
+def _apply_profiles(container: Object, options: DebugOptions, style: Style) -> None:
+    _set_security_context(container, options.profile, style)
+    if options.custom:
         pod = {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]}}
-        patch = {"spec": {"containers": [{**wanted.custom, "name": container["name"]}]}}
+        patch = {"spec": {"containers": [{**options.custom, "name": container["name"]}]}}
         container |= patch_locally(pod, patch, "strategic")["spec"]["containers"][0]
 
 
@@ -166,19 +162,19 @@ def _set_security_context(container: Object, profile: str, style: Style) -> None
         capabilities["add"] = [*(capabilities.get("add") or []), *added]
 
 
-def _strip_copied_pod(pod: Object, wanted: DebugOptions) -> None:
+def _strip_copied_pod(pod: Object, options: DebugOptions) -> None:
     """Remove what makes the copy a part of the application: Services find it by its labels, and probes restart it."""
     meta, spec = pod["metadata"], pod["spec"]
-    if wanted.profile == "legacy":
+    if options.profile == "legacy":
         meta.pop("labels", None)
         return
     for name in ("labels", "annotations"):
-        if name not in wanted.keep:
+        if name not in options.keep:
             meta.pop(name, None)
     for name, probe in _PROBES.items():
-        if name not in wanted.keep:
+        if name not in options.keep:
             for container in spec["containers"]:
                 container.pop(probe, None)
-    if "init-containers" not in wanted.keep:
+    if "init-containers" not in options.keep:
         spec.pop("initContainers", None)
     spec.setdefault("shareProcessNamespace", True)

@@ -62,14 +62,14 @@ def new_object(session: Session, resource: Resource, meta: Object, **fields: Any
 
 
 def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
-    """Create the object and print the result. failure: the prefix of the message if the server rejects it. Raises
-    CommandError, or ApiError without `failure`."""
+    """Create the object and print the result. If the server rejects it, raises CommandError with the prefix `failure`,
+    or ApiError if there is no prefix."""
     show = typed_printer(session, done)
     show(send(session, resource, item, failure))
 
 
 def typed_printer(session: Session, done: str) -> Printer:
-    """Like `printer`. The fields in JSON have the order of Kubernetes' types, as in all objects that kubectl makes."""
+    """Like `printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
     if session.flags.output == "json":
         return format_printer(session, "json", sort=False)
     return printer(session, done)

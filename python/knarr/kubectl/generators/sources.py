@@ -53,7 +53,7 @@ def read_files(given: Iterable[str]) -> Iterator[Entry]:
 
 
 def read_env_files(given: Iterable[str], kind: str) -> Iterator[Entry]:
-    """Read env files. kind: of the object, for the message about a folder."""
+    """Read files with `KEY=value` lines. `kind` appears only in an error message."""
     for name in given:
         path = Path(name)
         _check_exists(path, name)
@@ -66,7 +66,7 @@ def read_env_files(given: Iterable[str], kind: str) -> Iterator[Entry]:
 
 
 def _parse_file_source(source: str) -> tuple[str, str]:
-    """The key and the path."""
+    """Split `[KEY=]PATH` into key and path. The key defaults to the file's name."""
     key, equals, name = source.partition("=")
     if not equals:
         return os.path.basename(source.rstrip("/")) or "/", source
@@ -97,8 +97,8 @@ def _parse_env_line(line: bytes, name: str, number: int) -> Entry | None:
     if not text or text.startswith("#"):
         return None
     key, equals, value = text.partition("=")
-    if wrong := variable(key):
-        raise CommandError(f'"{key}" is not a valid key name: {";".join(wrong)}')
+    if problems := variable(key):
+        raise CommandError(f'"{key}" is not a valid key name: {";".join(problems)}')
     return key, value.encode() if equals else os.environb.get(key.encode(), b"")
 
 

@@ -1,6 +1,6 @@
 """Go's templates, as far as they make sense with JSON: `{{range .items}}{{.metadata.name}} {{end}}`.
 
-parse() reads a template into a tree of nodes, which `Template.text` runs.
+`Template` parses a template into a tree of nodes, which `Template.text` runs.
 
 Source: Go's text/template, and cli-runtime `pkg/printers/template.go` for `exists` and `base64decode`.
 """
@@ -34,11 +34,11 @@ _KEYWORDS: Final = ("if", "with", "range", "break", "continue", "define", "templ
 
 
 class TemplateError(ValueError):
-    """The message is Go's, without `template: output:`."""
+    """A parse or execution error, with Go's message after `template: output:`."""
 
 
 class Token(NamedTuple):
-    kind: str  # as in _TOKEN; text: outside of the braces; end: the closing braces, or the end of the template
+    kind: str  # a group of _TOKEN, `text` outside of braces, or `end` for `}}` and the end of the template
     text: str
     at: int
 

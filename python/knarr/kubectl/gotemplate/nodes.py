@@ -39,7 +39,7 @@ class State:
         del self.variables[size:]
 
     def store(self, name: str, value: Any, *, assigns: bool) -> None:
-        """Set a variable. assigns: the variable exists already."""
+        """Declare a variable, or with `assigns` change an existing one."""
         if assigns:
             at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
             self.variables[at] = (name, value)
@@ -53,10 +53,10 @@ class Node(ABC):
 
 
 class Operand(ABC):
-    """Something with a value. at, text: where it is in the template, for errors."""
+    """An expression that has a value."""
 
-    at: int
-    text: str
+    at: int  # the offset in the template, for error messages
+    text: str  # the expression's source
 
     @abstractmethod
     def value(self, state: State, dot: Any) -> Any: ...
@@ -121,7 +121,7 @@ class Variable(Operand):
 
 @dataclass(slots=True)
 class Call(Operand):
-    """A word and its arguments. A word that is not a function has none."""
+    """A function call, or a single operand without arguments."""
 
     function: Operand | str
     arguments: Sequence[Operand]
@@ -132,7 +132,7 @@ class Call(Operand):
         return self.call(state, dot, [])
 
     def call(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
-        """Evaluate the call. piped: the value of the command before, as the last argument."""
+        """Evaluate the call. `piped` holds the previous command's value, which becomes the last argument."""
         if isinstance(self.function, Operand):
             if self.arguments or piped:
                 raise self.fail(f"can't give argument to non-function {self.function.text}")
@@ -203,7 +203,7 @@ class Branch(Node):
     pipe: Pipe
     body: Sequence[Node]
     otherwise: Sequence[Node]
-    moves_dot: bool  # the body's dot is the value
+    moves_dot: bool  # true for `with`, which sets dot to the pipeline's value
 
     def run(self, state: State, dot: Any) -> None:
         size = len(state.variables)

@@ -14,8 +14,7 @@ from knarr.kubectl.session import Object, Session
 
 
 def custom_columns_printer(session: Session, output: str) -> Printer:
-    """Build the printer. output: the whole argument of -o. The result prints an object, or a List. Raises
-    CommandError."""
+    """Build a printer for objects and Lists from the value of -o. Raises CommandError."""
     name, _, argument = output.partition("=")
     argument = argument or session.flags.template
     if not argument:

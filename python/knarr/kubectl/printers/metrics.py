@@ -29,7 +29,7 @@ Usage = dict[str, Quantity]
 
 
 def optional_name(line: Line) -> str:
-    """The name on the command line, or "". Raises CommandError for flags that make no sense."""
+    """Validate the arguments of `top`, and return the NAME or "". Raises CommandError."""
     if len(line.words) > 1:
         raise line.usage_error(f"{line.command.rpartition(' ')[2]} [NAME | -l label]")
     if line.flags.sort_by not in ("", "cpu", "memory"):
@@ -38,8 +38,8 @@ def optional_name(line: Line) -> str:
 
 
 def fetch_metrics(session: Session, path: str, name: str, query: Params) -> list[Object]:
-    """The metrics of one object, or of all that are selected. path: behind the API's version. Raises ApiError, and
-    CommandError if the cluster has no such API."""
+    """Fetch the metrics of one object, or of all selected objects. `path` is relative to the metrics API. Raises
+    ApiError, and CommandError if the cluster lacks that API."""
     groups = session.get("/apis")["groups"]
     versions = [each["groupVersion"] for group in groups if group["name"] == _GROUP for each in group["versions"]]
     if _VERSION not in versions:
@@ -61,7 +61,7 @@ def total_usage(amounts: Iterable[Mapping[str, str | Quantity]]) -> Usage:
 
 
 def usage_sort_key(sort_by: str, usage: Usage) -> int:
-    """A key that sorts by the chosen resource, the largest first. "": all are equal."""
+    """A key that sorts by the chosen resource, the largest first. It is constant if `sort_by` is ""."""
     return -usage[sort_by].milli if sort_by else 0
 
 

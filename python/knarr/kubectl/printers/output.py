@@ -53,20 +53,19 @@ def _warn_deprecated(flag: str, instead: str) -> None:
 
 
 def printer(session: Session, operation: str) -> Printer:
-    """The printer of a command that changes objects. operation: what is printed without -o: `pod/web created`."""
+    """The printer of a command that changes objects. Without -o, it prints `pod/web OPERATION`."""
     flags = session.flags
     operation += DRY_RUN_SUFFIXES[dry_run(flags)]
     if flags.output in ("", "name"):
         if flags.template:
             return format_printer(session, "go-template")
-        said = "" if flags.output else f" {operation}"
-        return lambda item: session.say(name_of(item) + said)
+        text = "" if flags.output else f" {operation}"
+        return lambda item: session.say(name_of(item) + text)
     return format_printer(session, flags.output)
 
 
 def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FORMATS, *, sort: bool = True) -> Printer:
-    """The printer for an output format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
-    CommandError."""
+    """The printer for an output format. `sort` sorts the fields in JSON. Raises CommandError."""
     name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
     if name not in allowed:
         formats = ",".join(sorted(allowed))
@@ -76,14 +75,14 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FOR
     if name == "name":
         return lambda item: session.say("".join(f"{name_of(each)}\n" for each in items_of(item)), end="")
     if name in ("json", "yaml"):
-        return _encoder(session, name, sort=sort)
+        return _encoding_printer(session, name, sort=sort)
     from knarr.kubectl.printers import templates
 
     template = templates.compile_template(session, name, argument or session.flags.template)
     return lambda item: session.say(template(item), end="")
 
 
-def _encoder(session: Session, name: str, *, sort: bool) -> Printer:
+def _encoding_printer(session: Session, name: str, *, sort: bool) -> Printer:
     count = 0
 
     def show(item: Object) -> None:

@@ -21,15 +21,15 @@ T = TypeVar("T")
 def sort_rows(table: Object, path: str) -> None:
     """Sort a table's rows in place by a field. Each row must contain its whole object. Raises CommandError."""
     rows = table.get("rows") or []
-    table["rows"] = _sorted(rows, [row["object"] for row in rows], path)
+    table["rows"] = _sorted_by_field(rows, [row["object"] for row in rows], path)
 
 
 def sort_objects(items: list[Object], path: str) -> None:
     """Sort objects in place by a field. Raises CommandError."""
-    items[:] = _sorted(items, items, path)
+    items[:] = _sorted_by_field(items, items, path)
 
 
-def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
+def _sorted_by_field(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
     """Sort `things` by a field of the corresponding objects. Objects without the field come first."""
     if not things:
         return []
@@ -39,27 +39,25 @@ def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T
         found = [parsed.find(item) for item in objects]
     except PathError as error:
         raise CommandError(str(error)) from None
-    keys = [_key(values[0][0]) if values and values[0] else None for values in found]
+    keys = [_sort_key(values[0][0]) if values and values[0] else None for values in found]
     if not any(keys):
         raise CommandError(f'couldn\'t find any field with path "{field}" in the list of objects')
     return [things[at] for at in pdqsorted(range(len(things)), lambda left, right: _less(keys[left], keys[right]))]
 
 
-class _Key(NamedTuple):
-    """A sort key."""
-
+class _SortKey(NamedTuple):
     value: Any
     quantity: Quantity | None  # set if the value parses as a quantity, such as `500m`
 
 
-def _key(value: Any) -> _Key:
+def _sort_key(value: Any) -> _SortKey:
     if isinstance(value, str):
         with suppress(QuantityError):
-            return _Key(value, Quantity(value))
-    return _Key(value, None)
+            return _SortKey(value, Quantity(value))
+    return _SortKey(value, None)
 
 
-def _less(left: _Key | None, right: _Key | None) -> bool:
+def _less(left: _SortKey | None, right: _SortKey | None) -> bool:
     """Compare two sort keys. None stands for a missing field and sorts first."""
     if left is None or right is None:
         return left is None

@@ -28,7 +28,7 @@ def as_table(response: Object) -> Object:
 
 
 class TablePrinter:
-    """Tables for objects of one kind. with_kind: print `pod/web` instead of `web`."""
+    """Formats the tables of one kind. `with_kind` prints `pod/web` instead of `web`."""
 
     def __init__(self, session: Session, place: Place, *, with_kind: bool) -> None:
         self._flags = session.flags
@@ -37,10 +37,10 @@ class TablePrinter:
         self._with_namespace = self._flags.all_namespaces and resource.namespaced
         self._table = Table()
         self._columns: list[Object] = []
-        self._headed = False
+        self._has_header = False
 
     def text(self, table: Object, event: str = "") -> str:
-        """The lines of a table. Later tables may lack the columns; they are those of the first."""
+        """Format a table. If it has no column definitions, those of the previous table are used."""
         return self._table.lines(self._rows(table, event))
 
     def aligned(self, tables: Iterable[Object]) -> str:
@@ -52,13 +52,13 @@ class TablePrinter:
         self._columns = table.get("columnDefinitions") or self._columns
         wanted = [at for at, column in enumerate(self._columns) if flags.output == "wide" or not column.get("priority")]
         rows = [self._row(row, wanted, event) for row in table.get("rows") or []]
-        if rows and not self._headed and not flags.no_headers:
+        if rows and not self._has_header and not flags.no_headers:
             head = [self._columns[at]["name"].upper() for at in wanted]
             head[:0] = ["NAMESPACE"] if self._with_namespace else []
             head[:0] = ["EVENT"] if event else []
             head += [label.rpartition("/")[2].upper() for label in flags.label_columns]
             rows.insert(0, head + (["LABELS"] if flags.show_labels else []))
-        self._headed = self._headed or bool(rows)
+        self._has_header = self._has_header or bool(rows)
         return rows
 
     def _row(self, row: Object, wanted: list[int], event: str) -> list[str]:

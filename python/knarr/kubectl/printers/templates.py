@@ -19,8 +19,8 @@ Template = Callable[[Object], str]
 
 
 def compile_template(session: Session, name: str, argument: str) -> Template:
-    """Compile a template. name: the format, such as `jsonpath`. argument: the template, or the name of its file. The
-    result turns an object into text. Raises CommandError."""
+    """Compile the template of the format `name`, such as `jsonpath`. `argument` is the template itself, or its file.
+    Raises CommandError."""
     if not argument:
         raise CommandError("template format specified but no template given")
     if name in _FROM_FILE:
@@ -68,13 +68,13 @@ def _compile_go_template(session: Session, template: str, allow_missing: bool) -
         try:
             return compiled.text(item)
         except TemplateError as error:
-            said = f"template: output:{error}"
+            message = f"template: output:{error}"
             data = json.dumps(item, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
             session.say(
-                f"Error executing template: {said}. Printing more information for debugging the template:\n"
+                f"Error executing template: {message}. Printing more information for debugging the template:\n"
                 f"\ttemplate was:\n\t\t{template}\n\traw data was:\n\t\t{data}\n"
                 f"\tobject given to template engine was:\n\t\t{format_value(item)}\n"
             )
-            raise CommandError(f"error executing template {quoted(template)}: {said}") from None
+            raise CommandError(f"error executing template {quoted(template)}: {message}") from None
 
     return show

@@ -23,7 +23,7 @@ Show = Callable[[Object, str], None]
 
 
 def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Callable[[Object], None] | None) -> None:
-    """Runs until the server ends the watch. printer: for objects; None: print tables."""
+    """Print objects until the server ends the watch. Without a `printer`, print tables."""
     if flags.sort_by:
         ignored = "--watch-only requested, --sort-by will be ignored"
         if flags.watch:
@@ -70,7 +70,7 @@ def _fetch_current(session: Session, target: Place, accept: str) -> Iterator[Obj
 
 
 def _watch_changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
-    """Watch for changes. last: the list that the changes follow."""
+    """Watch for the changes that follow the list response `last`."""
     query = selectors(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
     if target.name:
         query = {"resourceVersion": "0", "fieldSelector": f"metadata.name={target.name}"}

@@ -62,7 +62,7 @@ def _matches(patterns: Patterns, text: str) -> bool:
 
 
 class Server:
-    """The proxy server. api_prefix, static_prefix: begin and end with a slash. filter: None accepts everything."""
+    """The proxy server. Both prefixes begin and end with a slash. Without a filter, it accepts every request."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Server:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one connection."""
-        # the client has gone, or this server stops; asyncio would log both
+        # Keep asyncio from logging that the client has disconnected, or that this server stops.
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             try:
                 await self._handle(await read_head(reader), reader, writer)
@@ -97,7 +97,7 @@ class Server:
             return _respond(writer, HTTPStatus.BAD_REQUEST)
         clean = normpath(f"/{path.lstrip('/')}")
         clean += "/" if path.endswith("/") and clean != "/" else ""
-        if clean != path:  # or `/x/../api` would pass the filter as something else
+        if clean != path:  # redirect, so that `/x/../api` cannot bypass the filter
             return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", quote(clean))])
         if self._files is not None and path.startswith(self._static_prefix):
             return _send_file(writer, method, self._files, path.removeprefix(self._static_prefix))
@@ -126,12 +126,12 @@ class Server:
             to_server.write(head.with_headers(own))
             sending = asyncio.create_task(_send_body(head, reader, to_server))
             tasks.append(sending)
-            answer = await read_head(from_server)
-            while answer.first[1] == "100":
-                writer.write(answer.with_headers(()))
-                answer = await read_head(from_server)
-            switched = answer.first[1] == "101"
-            writer.write(answer.with_headers([("Connection", "Upgrade" if switched else "close")]))
+            response = await read_head(from_server)
+            while response.first[1] == "100":
+                writer.write(response.with_headers(()))
+                response = await read_head(from_server)
+            switched = response.first[1] == "101"
+            writer.write(response.with_headers([("Connection", "Upgrade" if switched else "close")]))
 
             async def follow_client() -> None:
                 """Forward the client's data after an upgrade. Otherwise only wait for EOF, to end abandoned watches."""
@@ -198,7 +198,7 @@ def _respond(
 
 
 def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: str) -> None:
-    """A file, the index.html of a folder, or the list of its files."""
+    """Send a file. For a folder, send its index.html or a list of its files."""
     found = folder / name
     if found.is_dir() and name and not name.endswith("/"):
         return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", f"{quote(found.name)}/")])
@@ -218,7 +218,7 @@ def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: st
 
 
 async def run(server: Server, address: str, port: int, started: Callable[[str], None], unix_socket: str = "") -> None:
-    """Serve until cancelled. port 0: any free one. started: gets `127.0.0.1:8001`. Raises OSError."""
+    """Serve until cancelled. `started` is called with the bound address. Raises OSError."""
     if unix_socket:
         mask = os.umask(0o077)
         try:

@@ -16,12 +16,12 @@ _ENDED = ("Succeeded", "Failed")
 
 
 def run_attached(session: Session, pod: Object, propagation: str, *, with_service: bool) -> None:
-    """Attach to a new pod. pod: that was just created. with_service: a service of the same name was created, too.
-    Raises Exit with the code of the container if it fails, CommandError, ApiError."""
+    """Attach to a newly created pod. --rm deletes the pod afterwards, and `with_service` its Service too. Raises Exit
+    with the container's exit code if it fails, CommandError, ApiError."""
     namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
     place = Place(session.kind("pods"), namespace, name)
     try:
-        _run(session, place)
+        _attach_and_wait(session, place)
     finally:
         if session.flags.rm:
             _delete(session, place, DeleteOptions(propagation))
@@ -29,7 +29,7 @@ def run_attached(session: Session, pod: Object, propagation: str, *, with_servic
                 _delete(session, Place(session.kind("services"), namespace, name), DeleteOptions(propagation))
 
 
-def _run(session: Session, place: Place) -> None:
+def _attach_and_wait(session: Session, place: Place) -> None:
     flags = session.flags
     pod = _wait_for(session, place, _can_attach)
     container = default_container(pod, None if flags.quiet else session.warn)

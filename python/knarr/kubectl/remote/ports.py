@@ -24,8 +24,7 @@ class Port(NamedTuple):
 
 
 def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
-    """Parse port arguments. item: what the user has named. If it is a Service, the words mean its ports. Raises
-    CommandError, InputError."""
+    """Parse port arguments. If `item` is a Service, they refer to its ports. Raises CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
     return [_parse_port_mapping(word, service, pod) for word in words]
 
@@ -57,9 +56,9 @@ def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> Port:
     protocols = {port.get("protocol", "TCP") for port in declared if _port_number(port) == number}
     if protocols and "TCP" not in protocols and "UDP" in protocols:
         raise CommandError(f"UDP protocol is not supported for {remote}")
-    here = _parse_port("local", local or "0") if colon else number
-    there = target_port(service, number, pod) if service else number
-    return Port(here, _parse_port("remote", str(there)))
+    local_port = _parse_port("local", local or "0") if colon else number
+    remote_port = target_port(service, number, pod) if service else number
+    return Port(local_port, _parse_port("remote", str(remote_port)))
 
 
 def parse_port_number(text: str, error_prefix: str = "") -> int:

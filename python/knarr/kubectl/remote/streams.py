@@ -46,8 +46,7 @@ def execute(session: Session, place: Place, container: str, command: Sequence[st
 
 
 def attach(session: Session, place: Place, container: str) -> None:
-    """Connect to the process that runs in a container until it ends. place: of the pod. container "": the pod's
-    default. Raises CommandError, ApiError."""
+    """Attach to a container of a pod, or with "" to its default container. Raises CommandError, ApiError."""
     stdin, tty, quiet = session.flags.stdin, session.flags.tty, session.flags.quiet
     pod = session.get(place.path())
     if pod["status"].get("phase") in ("Succeeded", "Failed"):
@@ -70,8 +69,8 @@ def attach(session: Session, place: Place, container: str) -> None:
     if tty and not quiet and pod["spec"].get("restartPolicy") == "Always":
         again = f"'{session.program} attach {place.name} -c {container} -i -t'"
         if found in (pod["spec"].get("ephemeralContainers") or []):
-            said = f"the ephemeral container will not be restarted but may be reattached using {again}"
-            session.say(f"Session ended, {said} if it is still running")
+            message = f"the ephemeral container will not be restarted but may be reattached using {again}"
+            session.say(f"Session ended, {message} if it is still running")
         else:
             session.say(f"Session ended, resume using {again} command when the pod is running")
 

@@ -44,7 +44,7 @@ Example resource specifications include:
 
 
 class Item(NamedTuple):
-    """One object."""
+    """An object and its place in the API."""
 
     place: Place
     object: Object
@@ -55,12 +55,11 @@ class Item(NamedTuple):
 
 
 def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
-    """What the words and selectors name. lists: a kind alone means all of its objects, as for `get`. Raises
-    CommandError."""
+    """Resolve the arguments and selectors. With `lists`, a bare kind means all its objects. Raises CommandError."""
     flags, words = line.flags, line.words
     selected = any(name in flags and getattr(flags, name) for name in ("all", "selector", "field-selector"))
     named, bulk, names = _split_arguments(session, words)
-    area = "" if "all-namespaces" in flags and flags.all_namespaces else session.namespace
+    scope = "" if "all-namespaces" in flags and flags.all_namespaces else session.namespace
     if selected or (lists and bulk and not names and not named):
         if names:
             raise CommandError("name cannot be provided when a selector is specified")
@@ -69,7 +68,7 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
         if not bulk:
             raise CommandError("at least one resource must be specified to use a selector")
         kinds = dict.fromkeys(session.kind(word) for word in bulk)
-        return [Place(kind, area if kind.resource.namespaced else "") for kind in kinds]
+        return [Place(kind, scope if kind.resource.namespaced else "") for kind in kinds]
     if not named and not bulk:
         raise CommandError(MISSING)
     pairs = named or [(bulk[0], name) for name in names]
@@ -78,9 +77,9 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
             session.kind(word)
         raise CommandError("resource(s) were provided, but no name was specified")
     found = [(session.kind(word), name) for word, name in pairs]
-    if not area and any(kind.resource.namespaced for kind, _ in found):
+    if not scope and any(kind.resource.namespaced for kind, _ in found):
         raise CommandError("a resource cannot be retrieved by name across all namespaces")
-    return [Place(kind, area if kind.resource.namespaced else "", name) for kind, name in found]
+    return [Place(kind, scope if kind.resource.namespaced else "", name) for kind, name in found]
 
 
 def _split_arguments(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], list[str], list[str]]:
@@ -90,13 +89,13 @@ def _split_arguments(session: Session, words: list[str]) -> tuple[list[tuple[str
         words = [f"{kind}/{name}" for kind in kinds for name in words[1:]]
     slashes = sum("/" in word for word in words)
     if slashes and slashes != len(words):
-        said = (
+        message = (
             "there is no need to specify a resource type as a separate argument "
             "when passing arguments in resource/name form"
         )
         get = f"{session.program} get"
         example = f"'{get} resource/<resource_name>' instead of '{get} resource resource/<resource_name>'"
-        raise CommandError(f"{said} (e.g. {example}")
+        raise CommandError(f"{message} (e.g. {example}")
     if not slashes:
         return [], [kind for word in kinds for kind in _expand_category(session, word)], words[1:]
     pairs = []
@@ -139,9 +138,8 @@ def use_kustomization(flags: Flags) -> None:
 def manifests(
     session: Session, flags: Flags, errors: list[Exception] | None = None, *, local: bool = False
 ) -> Iterator[Item]:
-    """The objects in the files of -f, one after another, so that those before a mistake can be used. errors: collects
-    the mistakes, so that the objects behind them can be used, too; None: the first one is raised. local: an object
-    without a namespace does not get the current one. Raises CommandError."""
+    """Yield the objects in the files of -f. Each CommandError is appended to `errors` if that is given, and raised
+    otherwise. Objects without a namespace get the current namespace, unless `local` is set."""
     for source, document in documents(session, flags, errors):
         try:
             yield _resolve_item(session, document, source, local=local)
@@ -189,11 +187,11 @@ def matches(selector: str, item: Object) -> bool:
 
 def _kubectl_message(error: YamlError) -> str:
     """Reword the most common YAML errors to match kubectl's parser."""
-    said = str(error)
+    text = str(error)
     for bracket, end in ("[]", "{}"):
-        said = said.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
-    said = re.sub("tabs disallowed within this context.*", "found character that cannot start any token", said)
-    return f"error converting YAML to JSON: {said}"
+        text = text.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
+    text = re.sub("tabs disallowed within this context.*", "found character that cannot start any token", text)
+    return f"error converting YAML to JSON: {text}"
 
 
 def _collect_or_raise(error: CommandError, errors: list[Exception] | None) -> None:
@@ -205,12 +203,12 @@ def _collect_or_raise(error: CommandError, errors: list[Exception] | None) -> No
 def _check_type_meta(document: Object, source: str) -> None:
     """Check that the document has apiVersion and kind. The server validates everything else."""
     if isinstance(document, dict):
-        wrong = [f"{name} not set" for name in ("apiVersion", "kind") if document.get(name) is None]
+        problems = [f"{name} not set" for name in ("apiVersion", "kind") if document.get(name) is None]
     else:
-        wrong = ["invalid object to validate"]
-    if wrong:
+        problems = ["invalid object to validate"]
+    if problems:
         hint = "if you choose to ignore these errors, turn validation off with --validate=false"
-        raise CommandError(f'error validating "{source}": error validating data: {join_messages(wrong)}; {hint}')
+        raise CommandError(f'error validating "{source}": error validating data: {join_messages(problems)}; {hint}')
 
 
 def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[str, bytes]]:
@@ -221,7 +219,7 @@ def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[
         yield name, _download(name)
         return
     path = Path(name)
-    found = [path] if path.exists() else sorted(Path().glob(name)) if any(sign in name for sign in "*?[") else []
+    found = [path] if path.exists() else sorted(Path().glob(name)) if any(char in name for char in "*?[") else []
     if not found:
         raise CommandError(f'the path "{name}" does not exist')
     for each in found:
@@ -239,8 +237,8 @@ def _download(url: str) -> bytes:
     from urllib.request import urlopen
 
     try:
-        with urlopen(url, timeout=30) as answer:
-            data: bytes = answer.read()
+        with urlopen(url, timeout=30) as response:
+            data: bytes = response.read()
             return data
     except URLError as error:
         raise CommandError(f'unable to read URL "{url}", {error.reason}') from None
@@ -294,7 +292,7 @@ def _check_types(item: Any, source: str) -> None:
 def find(
     session: Session, line: Line, *, lists: bool = False, errors: list[Exception] | None = None
 ) -> Iterator[Place | Item]:
-    """Everything that the command line names, in files or in words. errors: see `manifests`."""
+    """Yield the objects in the files of -f, or the places that the arguments name. See `manifests` for `errors`."""
     if "filename" in line.flags and line.flags.filename:
         if line.words:
             why = "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"
@@ -349,7 +347,7 @@ def fetch(session: Session, place: Place, flags: Flags) -> list[Item]:
 def get(
     session: Session, place: Place, subresource: str = "", query: Params | None = None, accept: str = JSON
 ) -> Object:
-    """One object. If it is missing because its namespace is, the error says so. Raises ApiError."""
+    """Fetch one object. If its namespace does not exist, the error says so. Raises ApiError."""
     try:
         item: Object = session.get(place.path(subresource), query, accept=accept)
     except NotFound:
@@ -365,7 +363,7 @@ def get(
 
 
 def pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, **query: str) -> Iterator[Object]:
-    """The selected objects of a kind, as the server's lists. Each has as many as --chunk-size says. Raises ApiError."""
+    """List the selected objects of a kind, in pages of --chunk-size. Raises ApiError."""
     query = selectors(flags) | query
     if "chunk-size" in flags and flags.chunk_size:
         query.setdefault("limit", str(flags.chunk_size))
@@ -383,11 +381,11 @@ def pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, *
 def _explain_error(error: ApiError, place: Place, query: dict[str, str]) -> ApiError:
     resource = place.served.resource
     wanted = f'"{resource.group}/{resource.version}, Resource={resource.plural}"'
-    said = f"Unable to list {wanted}"
+    text = f"Unable to list {wanted}"
     if query["labelSelector"] or query["fieldSelector"]:
         labels, fields = query["labelSelector"], query["fieldSelector"]
-        said = f'Unable to find {wanted} that match label selector "{labels}", field selector "{fields}"'
-    return type(error)(error.code, error.reason, f"{said}: {error.message}", error.details)
+        text = f'Unable to find {wanted} that match label selector "{labels}", field selector "{fields}"'
+    return type(error)(error.code, error.reason, f"{text}: {error.message}", error.details)
 
 
 def selectors(flags: Flags) -> dict[str, str]:

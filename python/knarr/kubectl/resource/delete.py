@@ -37,8 +37,6 @@ _POLICIES: Final = {"background": "Background", "foreground": "Foreground", "orp
 
 @dataclass(frozen=True, slots=True)
 class DeleteOptions:
-    """How to delete."""
-
     propagation: str = "Background"
     grace: int = -1  # seconds; negative: the object's default
     dry: str = "none"  # none, client or server
@@ -69,8 +67,7 @@ def parse_cascade(session: Session, text: str) -> str:
 
 
 def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[tuple[Place, str]]:
-    """The place of each object that the command line is about, and its file. An object that is named directly is not
-    fetched first."""
+    """Yield the place and source file of each object to delete. Objects that are named directly are not fetched."""
     for target in find(session, line, errors=errors):
         if isinstance(target, Item):
             yield target.place, target.source
@@ -86,8 +83,8 @@ def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[t
 def delete(
     session: Session, places: Iterable[tuple[Place, str]], how: DeleteOptions, errors: list[Exception]
 ) -> list[tuple[Place, str]]:
-    """Delete objects, and print that. errors: collects what goes wrong. Returns the places of all objects with their
-    uids; "" where it is not known."""
+    """Delete objects and report each deletion. Failures are appended to `errors`. Returns each object's place and uid,
+    which is "" if unknown."""
     found = []
     for place, source in places:
         uid = ""
@@ -104,8 +101,8 @@ def delete(
 def remove(session: Session, place: Place, how: DeleteOptions) -> str:
     """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
     require_name(place)
-    answer = session.ask("DELETE", place.path(), body=how.body())
-    identity = answer.get("details" if answer.get("kind") == "Status" else "metadata") or {}
+    response = session.ask("DELETE", place.path(), body=how.body())
+    identity = response.get("details" if response.get("kind") == "Status" else "metadata") or {}
     uid: str = identity.get("uid", "")
     return uid
 
@@ -121,7 +118,7 @@ def deleted_message(place: Place, how: DeleteOptions) -> str:
 
 
 def wait(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float) -> None:
-    """Wait until all of these objects are gone. seconds: 0 means as long as it takes. Raises CommandError, ApiError."""
+    """Wait until the objects are gone. A timeout of 0 means no limit. Raises CommandError, ApiError."""
     end = time.monotonic() + (seconds or FOREVER_SECONDS)
     try:
         for place, uid in deleted:

@@ -49,8 +49,8 @@ CommandError."""
 
 
 def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _HEAD, *, creates: bool = False) -> None:
-    """Open an editor with the objects, and submit what has changed. creates: there is one object, which does not
-    exist yet, so its name may change. Raises CommandError, Exit."""
+    """Open the objects in an editor, and submit the changes. With `creates`, the single object does not exist yet, so
+    its name may change. Raises CommandError, Exit."""
     output = "json" if session.flags.output == "json" else "yaml"
     shown = [without_metadata(item.object, "managedFields") for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
@@ -89,15 +89,15 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
 
 def _parse_edits(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
     """Parse the edited objects. Errors are added to `results`, which reopens the editor."""
-    documents, wrong = [], ["invalid object to validate"]
+    documents, problems = [], ["invalid object to validate"]
     try:
         documents = yaml_load_all(text)
         if documents and isinstance(documents[0], dict):
-            wrong = [f"{name} not set" for name in ("apiVersion", "kind") if documents[0].get(name) is None]
+            problems = [f"{name} not set" for name in ("apiVersion", "kind") if documents[0].get(name) is None]
     except YamlError as error:
-        wrong = [str(error)]
-    if wrong:
-        cause = f'<nil>: Invalid value: "The edited file failed validation": {join_messages(wrong)}'
+        problems = [str(error)]
+    if problems:
+        cause = f'<nil>: Invalid value: "The edited file failed validation": {join_messages(problems)}'
         _record_rejection(session, place, [cause], results)
         return []
     found = [item for each in documents for item in (each["items"] if each["kind"] == "List" else [each])]
@@ -151,7 +151,6 @@ def _format_error_comment(head: str, others: list[str]) -> str:
 
 
 def _equal_ignoring_comments(left: str, right: str) -> bool:
-    """Whether two files say the same, apart from their comments."""
     try:
         return json_equal(yaml_load_all(left), yaml_load_all(right))
     except YamlError:
@@ -170,7 +169,7 @@ def _launch_editor(session: Session, text: str, suffix: str) -> tuple[str, Path]
     with tempfile.NamedTemporaryFile(prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
         file.write((text.replace("\n", "\r\n") if session.flags.windows_line_endings else text).encode())
     command = os.environ.get("KUBE_EDITOR") or os.environ.get("EDITOR") or "vi"
-    if " " in command and any(sign in command for sign in _SHELL_CHARACTERS):
+    if " " in command and any(char in command for char in _SHELL_CHARACTERS):
         words = [os.environ.get("SHELL") or "/bin/bash", "-c", f'{command} "{file.name}"']
     else:
         words = [*command.split(" "), file.name]

@@ -39,7 +39,7 @@ class Changes(NamedTuple):
     remove: list[str]
 
     def applied(self, item: Object, field: str, version: str) -> Object:
-        """The changed object. field: `labels` or `annotations`. version: the object must still have it; "": any."""
+        """Return the object with its `labels` or `annotations` changed. A `version` becomes its resourceVersion."""
         meta = item.get("metadata") or {}
         values = {name: value for name, value in (meta.get(field) or {}).items() if name not in self.remove} | self.set
         meta = meta | {field: values}
@@ -62,7 +62,7 @@ def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[st
 
 
 def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
-    """Validate the arguments. file: the example in messages. Raises CommandError."""
+    """Validate the arguments. `file` is the example name in error messages. Raises CommandError."""
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")
     for other in ("selector", "field-selector"):

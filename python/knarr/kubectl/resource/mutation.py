@@ -48,7 +48,7 @@ def write_params(flags: Flags) -> dict[str, str]:
 
 
 def change_cause(line: Line) -> str:
-    """The command line for --record. It lacks the values of credentials."""
+    """The command line for --record, with credentials redacted."""
     flags = (f"--{name}={'CLASSIFIED' if name in ('password', 'token') else text}" for name, text in line.flags.typed)
     return " ".join([line.command, *line.words, *flags])
 
@@ -81,12 +81,12 @@ def warn_if_deleting(session: Session, item: Object) -> None:
 
 
 def with_source(error: Exception, verb: str, source: str) -> Exception:
-    """The error, with the file that the object is from."""
+    """Add the name of the object's file to an error message."""
     if not source:
         return error
     if isinstance(error, ApiError) and not isinstance(error, ConnectionFailed):
-        said = f'error when {verb} "{source}": {error.message}'
-        return type(error)(error.code, error.reason, said, error.details)
+        message = f'error when {verb} "{source}": {error.message}'
+        return type(error)(error.code, error.reason, message, error.details)
     return CommandError(f'error when {verb} "{source}": {error}')
 
 
@@ -101,7 +101,7 @@ def describe_place(place: Place) -> str:
 
 
 def compact_json(value: object) -> str:
-    """As JSON in one line, with sorted fields."""
+    """Encode a value as one line of JSON, with sorted fields."""
     return json_dumps(sort_keys(value)).decode()
 
 

@@ -69,8 +69,8 @@ def strategic_diff(before: Object, after: Object) -> Object:
 def set_fields(
     session: Session, line: Line, resources: list[str], change: Change, *, done: str, failure: str, always: bool = False
 ) -> None:
-    """For the `set` commands. resources: the words that name objects. change: changes an object, or raises
-    CommandError. always: send a patch even if nothing has changed. Raises the errors of all objects."""
+    """Run a `set` command: patch the objects that `resources` names with the edits that `change` makes in place. With
+    `always`, an empty patch is sent too. Raises the errors of all objects."""
     flags = line.flags
     show = typed_printer(session, done)
     how = dry_run(flags)
@@ -136,8 +136,8 @@ def _as_typed(item: Object) -> Object:
 
 
 def _error_message(name: str, error: CommandError) -> str:
-    said = str(error)
-    return said if said.startswith("error: ") else f"error: {name} {said}\n"
+    text = str(error)
+    return text if text.startswith("error: ") else f"error: {name} {text}\n"
 
 
 # ---- pods ----

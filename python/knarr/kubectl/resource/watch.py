@@ -24,6 +24,6 @@ def states(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Obj
 
 
 def until_gone(session: Session, place: Place, uid: str, seconds: float) -> bool:
-    """Wait until the object is gone, or until another one has its name. Returns whether that was in time."""
+    """Wait until the object is deleted or recreated. Returns False after a timeout."""
     seen = states(session, place, seconds)
     return any(item is None or bool(uid and item["metadata"]["uid"] != uid) for item in seen)

@@ -21,12 +21,12 @@ def running_timeout(seconds: float) -> Flag:
     return Flag("pod-running-timeout", "How long to wait for a pod of a workload to exist.", default=seconds)
 
 
-def container_to_use(pod: Object, name: str, tell: Callable[[str], None] | None) -> str:
+def container_to_use(pod: Object, name: str, notify: Callable[[str], None] | None) -> str:
     """The container for a new command: the named one, or the default. Raises CommandError if the pod has ended."""
     phase = pod["status"].get("phase")
     if phase in ("Succeeded", "Failed"):
         raise CommandError(f"cannot exec into a container in a completed pod; current phase is {phase}")
-    return name or default_container(pod, tell)
+    return name or default_container(pod, notify)
 
 
 def lookup(session: Session, word: str) -> Item:
@@ -54,8 +54,8 @@ def pod_of(session: Session, item: Item, timeout: float) -> Item:
 
 
 def pods_of(session: Session, item: Item, purpose: str, timeout: float, order: Order) -> list[Object]:
-    """The pods of a workload or Service, the best one first. Waits until there is one. purpose: for the error message.
-    Raises CommandError, ApiError."""
+    """List the pods of a workload or Service in the given order, and wait until at least one exists. `purpose` appears
+    in an error message. Raises CommandError, ApiError."""
     try:
         selector = selector_of(item.object)
     except ValueError as error:

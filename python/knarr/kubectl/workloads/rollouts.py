@@ -19,7 +19,7 @@ REVISION: Final = "deployment.kubernetes.io/revision"
 HASH: Final = "pod-template-hash"
 
 #: Kinds that run pods, but have no revisions.
-_OTHERS: Final = ("CronJob", "Job", "Pod", "ReplicaSet", "ReplicationController")
+_KINDS_WITHOUT_REVISIONS: Final = ("CronJob", "Job", "Pod", "ReplicaSet", "ReplicationController")
 
 
 def require_resource(line: Line) -> None:
@@ -34,7 +34,7 @@ def check_kind(place: Place, what: str, long: str) -> None:
     if kind in ("Deployment", "DaemonSet", "StatefulSet"):
         return
     name = ".".join(filter(None, (kind, group)))
-    if kind in _OTHERS:
+    if kind in _KINDS_WITHOUT_REVISIONS:
         raise CommandError(f'no {long} has been implemented for "{name}"')
     raise CommandError(f'error retrieving {what} for "{name}", no visitor method exists for {{{group} {kind}}}')
 

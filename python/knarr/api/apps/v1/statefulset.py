@@ -91,7 +91,7 @@ _STATUS = status_counts(
 )
 
 #: The field is dropped, because its feature gate (MaxUnavailableStatefulSet) is off.
-_ONE_AT_A_TIME = (steps.clear("spec.updateStrategy.rollingUpdate.maxUnavailable"),)
+_DROP_MAX_UNAVAILABLE = (steps.clear("spec.updateStrategy.rollingUpdate.maxUnavailable"),)
 
 KIND = Kind(
     group="apps",
@@ -128,8 +128,8 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, *_ONE_AT_A_TIME),
-    prepare_update=(DROP_GATED, *_ONE_AT_A_TIME),
+    prepare_create=(DROP_GATED, *_DROP_MAX_UNAVAILABLE),
+    prepare_update=(DROP_GATED, *_DROP_MAX_UNAVAILABLE),
     subresources=(status(_STATUS, meta_update()), scale()),
     columns=(
         NAME,

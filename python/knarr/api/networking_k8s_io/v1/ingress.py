@@ -67,7 +67,7 @@ BACKEND = TypeRules(
 )
 
 _ABSOLUTE = when(not_(starts(".", "/")), fail("invalid", "must be an absolute path"))
-_PLAIN = (
+_NORMALIZED_PATH = (
     _ABSOLUTE,
     *(
         when(contains(".", part), fail("invalid", f"must not contain '{part}'"))
@@ -87,7 +87,11 @@ PATH = TypeRules(
                     is_value("pathType", "Exact", "Prefix"),
                     at(
                         "path",
-                        when(is_set(), *_PLAIN, otherwise=[fail("invalid", "must be an absolute path", value="")]),
+                        when(
+                            is_set(),
+                            *_NORMALIZED_PATH,
+                            otherwise=[fail("invalid", "must be an absolute path", value="")],
+                        ),
                     ),
                 ),
                 when(is_value("pathType", "ImplementationSpecific"), at("path", when(is_set(), _ABSOLUTE))),

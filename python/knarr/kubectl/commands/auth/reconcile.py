@@ -60,10 +60,10 @@ def _reconcile_object(session: Session, place: Place, expected: Object, *, write
         if not write or change.protected or change.operation == "none":
             return change
         try:
-            answer = _write_change(session, place, change, existing)
+            response = _write_change(session, place, change, existing)
         except (AlreadyExists, NotFound):
             continue
-        return Change(answer, change.operation, change.missing, change.extra)
+        return Change(response, change.operation, change.missing, change.extra)
     raise CommandError("exceeded maximum attempts")
 
 
@@ -102,13 +102,13 @@ def _print_change(session: Session, change: Change, *, remove_extra: bool) -> No
 
 
 def _format_struct(item: Object, fields: tuple[str, ...]) -> str:
-    """As Go prints a struct: `{Verbs:[get] APIGroups:[] ...}`."""
-    said = []
+    """Format an object as Go prints a struct: `{Verbs:[get] APIGroups:[] ...}`."""
+    text = []
     for name in fields:
         value = item.get(name) or ([] if fields is _RULE else "")
         title = name.replace("api", "API") if name.startswith("api") else name[0].upper() + name[1:]
-        said.append(f"{title}:[{' '.join(value)}]" if isinstance(value, list) else f"{title}:{value}")
-    return f"{{{' '.join(said)}}}"
+        text.append(f"{title}:[{' '.join(value)}]" if isinstance(value, list) else f"{title}:{value}")
+    return f"{{{' '.join(text)}}}"
 
 
 COMMAND = Command(

@@ -27,7 +27,7 @@ _KINDS: Final = {
 
 @contextmanager
 def _redirect_output(directory: str, name: str) -> Iterator[None]:
-    """Send the output into a file of that directory, if there is one."""
+    """Redirect standard output to a file in `directory`, unless that is "" or `-`."""
     if directory in ("", "-"):
         yield
         return
@@ -70,7 +70,7 @@ def _dump(session: Session, _line: Line) -> None:
 
 def _fetch_pod_logs(session: Session, pod: Object) -> str:
     meta, spec = pod["metadata"], pod["spec"]
-    said = ""
+    message = ""
     for container in [*(spec.get("initContainers") or []), *spec["containers"]]:
         title = f"logs for container {container['name']} of pod {meta['namespace']}/{meta['name']} ===="
         path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}/log"
@@ -79,8 +79,8 @@ def _fetch_pod_logs(session: Session, pod: Object) -> str:
             text = session.finish(request).decode(errors="replace")
         except ApiError as error:
             text = f"Request log error: {error.message}\n"
-        said += f"==== START {title}\n{text}==== END {title}\n"
-    return said
+        message += f"==== START {title}\n{text}==== END {title}\n"
+    return message
 
 
 COMMAND = Command(

@@ -97,11 +97,11 @@ def _with_exec_plugin(user: Object, flags: Flags) -> Object:
 
 
 def _apply_pairs(known: Mapping[str, str], given: Sequence[str], flag: str) -> dict[str, str]:
-    """Update a mapping. given: `name=value` to set, `name-` to remove."""
+    """Return the mapping with changes applied: `name=value` sets an entry, and `name-` removes it."""
     values = dict(known)
-    wrong = [pair for pair in given if pair.find("=") < 1 and (not pair.endswith("-") or pair == "-")]
-    if wrong:
-        raise CommandError(f"invalid {flag} format: {', '.join(wrong)}")
+    invalid = [pair for pair in given if pair.find("=") < 1 and (not pair.endswith("-") or pair == "-")]
+    if invalid:
+        raise CommandError(f"invalid {flag} format: {', '.join(invalid)}")
     for pair in given:
         name, equals, value = pair.partition("=")
         if equals:

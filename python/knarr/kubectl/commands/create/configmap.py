@@ -21,8 +21,8 @@ def _create_config_map(session: Session, line: Line) -> None:
     binary: dict[str, str] = {}
     entries = [*sources.read_files(flags.from_file), *sources.parse_literals(flags.from_literal)]
     for key, value in (*entries, *sources.read_env_files(flags.from_env_file, "config")):
-        if wrong := config_key(key):
-            raise CommandError(f'"{key}" is not a valid key name for a ConfigMap: {",".join(wrong)}')
+        if problems := config_key(key):
+            raise CommandError(f'"{key}" is not a valid key name for a ConfigMap: {",".join(problems)}')
         for field, known in (("Data", data), ("BinaryData", binary)):
             if key in known:
                 why = f'another key by that name already exists in {field} for ConfigMap "{name}"'

@@ -40,8 +40,7 @@ def _create_deployment(session: Session, line: Line) -> None:
 
 
 def container_name(image: str) -> str:
-    """`example.com/web:1` -> `web`. A name that had to be changed gets a random end, so that two images cannot share
-    it."""
+    """Name a container after its image. If `_` or `.` must be replaced, a random suffix keeps the name unique."""
     name = image.rpartition("/")[2].partition(":")[0].partition("@")[0]
     if "_" not in name and "." not in name:
         return name

@@ -57,7 +57,7 @@ def _validate_flags(flags: Flags) -> None:
 
 
 def parse_tls_entries(given: tuple[str, ...]) -> list[Object]:
-    """The hosts of rules with `tls`, by the secret with their certificate."""
+    """Build `spec.tls` by grouping the hosts of TLS rules by their Secret."""
     found: list[Object] = []
     seen = set()
     for rule in given:

@@ -28,14 +28,14 @@ def _create_token(session: Session, line: Line) -> None:
         spec["boundObjectRef"] = bound | ({"uid": flags.bound_object_uid} if flags.bound_object_uid else {})
     request = {"kind": "TokenRequest", "apiVersion": "authentication.k8s.io/v1", "spec": spec}
     try:
-        answer = session.ask("POST", SERVICE_ACCOUNTS.path(session.namespace, name, "token"), body=request)
+        response = session.ask("POST", SERVICE_ACCOUNTS.path(session.namespace, name, "token"), body=request)
     except ApiError as error:
         raise CommandError(f"failed to create token: {error.message}") from None
-    token = (answer.get("status") or {}).get("token")
+    token = (response.get("status") or {}).get("token")
     if not token:
         raise CommandError("failed to create token: no token in server response")
     if flags.output or flags.template:
-        printer(session, "created")(answer)
+        printer(session, "created")(response)
     else:  # no trailing newline when a script reads the token
         session.say(token, end="\n" if sys.stdout.isatty() else "")
 

@@ -21,8 +21,7 @@ FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
 
 
 def patch_workloads(session: Session, line: Line, change: Change, done: str) -> None:
-    """Patch each workload, for pause, resume and restart. change: mutates an object, or raises CommandError. Raises the
-    errors of all objects."""
+    """Patch each workload with the edits that `change` makes in place. Raises the errors of all objects."""
     require_resource(line)
     show = typed_printer(session, done)
     items, errors = fetch_all(session, line, lists=True)

@@ -29,8 +29,8 @@ def _history(session: Session, line: Line) -> None:
             for each in chosen:
                 typed_printer(session, "")(_object_at_revision(item.object, each))
         else:
-            told = f"with revision #{wanted}" if wanted else ""
-            printer(session, f"{told}\n{_format_history(chosen, detailed=bool(wanted))}")(item.object)
+            suffix = f"with revision #{wanted}" if wanted else ""
+            printer(session, f"{suffix}\n{_format_history(chosen, detailed=bool(wanted))}")(item.object)
 
     for_each(session, line, show, lists=True)
 

@@ -25,8 +25,8 @@ def _watch_rollout(session: Session, place: Place, flags: Flags) -> None:
     for item in states(session, place, flags.timeout):
         if item is None:
             raise CommandError("object has been deleted")
-        said, done = status(item, flags.revision)
-        session.say(said)
+        message, done = status(item, flags.revision)
+        session.say(message)
         if done or not flags.watch:
             return
     raise CommandError("timed out waiting for the condition")

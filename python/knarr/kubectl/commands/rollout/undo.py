@@ -46,7 +46,7 @@ def _undo(session: Session, line: Line) -> None:
 
 
 def _roll_back(session: Session, place: Place, item: Object, number: int, how: str) -> str:
-    """Go back to a revision; 0: the one before the current one. Returns what has been done. Raises CommandError."""
+    """Roll back to revision `number`, or with 0 to the previous one. Returns the message. Raises CommandError."""
     kind = item["kind"]
     check_kind(place, "rollbacker", "rollbacker")
     revision = _find_revision(revisions(session, place, item), number, item)

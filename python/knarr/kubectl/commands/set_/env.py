@@ -74,8 +74,8 @@ def parse_env_changes(words: list[str]) -> tuple[list[Object], list[str]]:
         if word == "-":
             wanted += _read_stdin_variables()
         elif equals:
-            if wrong := variable(name):
-                raise CommandError(f'"{name}" is not a valid key name: {";".join(wrong)}')
+            if problems := variable(name):
+                raise CommandError(f'"{name}" is not a valid key name: {";".join(problems)}')
             wanted.append(env_variable(name, value))
         elif word.endswith("-"):
             removed.append(word[:-1])
@@ -176,17 +176,17 @@ def _format_variable(found: Object) -> str:
     (kind, reference), *_ = source.items()
     match kind:
         case "configMapKeyRef":
-            said = f"configmap {reference['name']}, key {reference['key']}"
+            text = f"configmap {reference['name']}, key {reference['key']}"
         case "secretKeyRef":
-            said = f"secret {reference['name']}, key {reference['key']}"
+            text = f"secret {reference['name']}, key {reference['key']}"
         case "fieldRef":
-            said = f"field path {reference['fieldPath']}"
+            text = f"field path {reference['fieldPath']}"
         case "resourceFieldRef":
             container = f"{reference['containerName']}/" if reference.get("containerName") else ""
-            said = f"resource field {container}{reference['resource']}"
+            text = f"resource field {container}{reference['resource']}"
         case _:
-            said = "invalid valueFrom"
-    return f"# {found['name']} from {said}"
+            text = "invalid valueFrom"
+    return f"# {found['name']} from {text}"
 
 
 COMMAND = Command(

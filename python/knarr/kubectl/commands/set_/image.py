@@ -25,7 +25,7 @@ def _set_image(session: Session, line: Line) -> None:
         spec = pod_spec(item)
         for name, image in images.items():
             containers = [each for each in matching_containers(spec, "*") if name in ("*", each["name"])]
-            if not containers:  # the others are changed nevertheless
+            if not containers:  # the other containers are still changed
                 errors.append(CommandError(f'error: unable to find container named "{name}"'))
             for container in containers:
                 container["image"] = image
@@ -41,9 +41,9 @@ def _set_image(session: Session, line: Line) -> None:
 
 
 def _parse_images(words: list[str]) -> dict[str, str]:
-    wrong = [word for word in words if "=" not in word[1:]]
-    if wrong:
-        raise CommandError(f"invalid image format: {', '.join(wrong)}")
+    invalid = [word for word in words if "=" not in word[1:]]
+    if invalid:
+        raise CommandError(f"invalid image format: {', '.join(invalid)}")
     return dict(word.split("=", 1) for word in words)
 
 

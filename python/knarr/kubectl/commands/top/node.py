@@ -33,30 +33,30 @@ def _top(session: Session, line: Line) -> None:
         raise CommandError("metrics not available yet")
     nodes = [session.get(f"/api/v1/nodes/{name}")] if name else session.get("/api/v1/nodes", query)["items"]
     field = "capacity" if flags.show_capacity else "allocatable"
-    room = {node["metadata"]["name"]: _node_resources(node, field) for node in nodes}
+    capacity = {node["metadata"]["name"]: _node_resources(node, field) for node in nodes}
     usage = {each["metadata"]["name"]: total_usage([each["usage"]]) for each in metrics}
     head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"] + ["SWAP(bytes)", "SWAP(%)"] * flags.show_swap
     rows = [] if flags.no_headers else [head]
     for node in sorted(usage, key=lambda node: (usage_sort_key(flags.sort_by, usage[node]), node)):
-        rows.append([node, *_usage_cells(usage[node], room.get(node, {}), swap=flags.show_swap)])
-    rows += [[node, *[_UNKNOWN] * (len(head) - 1)] for node in sorted(room.keys() - usage.keys())]
+        rows.append([node, *_usage_cells(usage[node], capacity.get(node, {}), swap=flags.show_swap)])
+    rows += [[node, *[_UNKNOWN] * (len(head) - 1)] for node in sorted(capacity.keys() - usage.keys())]
     session.say(Table().lines([*row, ""] for row in rows), end="")
 
 
 def _node_resources(node: Object, field: str) -> Usage:
     """A node's capacity or allocatable resources. Only some nodes report their swap space."""
-    room = total_usage([node["status"].get(field) or {}])
-    del room["swap"]
+    capacity = total_usage([node["status"].get(field) or {}])
+    del capacity["swap"]
     swap = ((node["status"].get("nodeInfo") or {}).get("swap") or {}).get("capacity")
-    return room if swap is None else room | {"swap": Quantity(str(swap))}
+    return capacity if swap is None else capacity | {"swap": Quantity(str(swap))}
 
 
-def _usage_cells(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
-    """Format cells such as `250m`, `6%`, `128Mi`, `1%`. room: the node's resources; empty if it was just deleted."""
+def _usage_cells(usage: Usage, capacity: Usage, *, swap: bool) -> list[str]:
+    """Format cells such as `250m`, `6%`, `128Mi`, `1%`. `capacity` is empty if the node was just deleted."""
     shares = []
     for name, cell in zip(usage, format_usage(usage, swap=swap), strict=False):
-        if name in room:
-            shares += [cell, _percent(usage[name], room[name])]
+        if name in capacity:
+            shares += [cell, _percent(usage[name], capacity[name])]
         else:
             shares += [_UNKNOWN if name == "swap" else cell, _UNKNOWN]
     return shares

@@ -18,8 +18,8 @@ def create_secret(session: Session, name: str, type_: str, entries: Iterable[Ent
     """Create a Secret. Raises CommandError for invalid or duplicate keys."""
     data: dict[str, str] = {}
     for key, value in entries:
-        if wrong := config_key(key):
-            raise CommandError(f'"{key}" is not valid key name for a Secret {";".join(wrong)}')
+        if problems := config_key(key):
+            raise CommandError(f'"{key}" is not valid key name for a Secret {";".join(problems)}')
         if key in data:
             raise CommandError(f"cannot add key {key}, another key by that name already exists")
         data[key] = base64.b64encode(value).decode()

@@ -36,9 +36,9 @@ def _parse_service_port(text: str, node_port: int) -> Object:
     target_port: int | str = number
     if colon:
         target_port = parse_int_or_string(target)
-        wrong = port_name(target_port) if isinstance(target_port, str) else _port_range_errors(target_port)
-        if wrong:
-            raise CommandError(",".join(wrong))
+        problems = port_name(target_port) if isinstance(target_port, str) else _port_range_errors(target_port)
+        if problems:
+            raise CommandError(",".join(problems))
     made: Object = {"name": text.replace(":", "-"), "protocol": "TCP", "port": number, "targetPort": target_port}
     return made | non_empty(nodePort=node_port)
 
