@@ -29,10 +29,10 @@ class Verbs(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
-            from knarr.kubectl.help import suggestions
+            from knarr.kubectl.help import similar_commands
             from knarr.kubectl.main import names as kubectl_names
 
-            near = suggestions(args[0], [*kubectl_names(), *verb_names()])
+            near = similar_commands(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
         return super().resolve_command(ctx, args)
 

@@ -122,7 +122,7 @@ class Api:
     async def _object(self, query: Query) -> Object:
         kind, namespace, name = await self._requested_object(query)
         item = await self._http.get(kind.resource, name, namespace)
-        owners = await objects.owners(self._http, self._kinds, item)
+        owners = await objects.list_owners(self._http, self._kinds, item)
         return objects.details(kind.resource, item, _bool_param(query, "reveal")) | {"owners": owners}
 
     def _logs(self, query: Query) -> logs.Batches:

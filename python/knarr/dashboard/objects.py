@@ -80,7 +80,7 @@ def _pod_selector(resource: Resource, item: Object) -> str:
     return ""
 
 
-async def owners(http: HttpClient, kinds: Kinds, item: Object) -> list[Object]:
+async def list_owners(http: HttpClient, kinds: Kinds, item: Object) -> list[Object]:
     """The owners, their owners and so on. One that cannot be read is listed, but not followed."""
     namespace = item["metadata"].get("namespace", "")
     found: dict[str, Object] = {}

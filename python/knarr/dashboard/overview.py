@@ -74,7 +74,7 @@ class _Projection:
         return self._lens.all()
 
 
-async def masters(http: HttpClient) -> list[Object]:
+async def list_masters(http: HttpClient) -> list[Object]:
     """List knarr's masters. On other servers, or without permission, list the API servers' addresses instead."""
     try:
         group = await http.call("GET", "/knarr/v1/members")
@@ -124,7 +124,7 @@ class Overview:
         self._http = http
         self._nodes, self._pods = _Projection(_NODE_FIELDS), _Projection(_POD_FIELDS)
         self._node_mirror, self._pod_mirror = Mirror(http, NODES, self._nodes), Mirror(http, PODS, self._pods)
-        self._masters = PollingSource(lambda: masters(http), _MASTERS_SECONDS, cheap=True)
+        self._masters = PollingSource(lambda: list_masters(http), _MASTERS_SECONDS, cheap=True)
         self._usage = PollingSource(self._read_usage, _USAGE_SECONDS)
         self._samples: deque[tuple[int, float, float]] = deque(maxlen=_SAMPLES_MAX)
         self._summary: ThrottledCache[Object] = ThrottledCache()

@@ -137,7 +137,7 @@ def _format_flag(flag: Flag) -> str:
     return f"  {short}--{flag.name}\n        {flag.help}{'' if flag.default in ('', ()) else f' [default: {default}]'}"
 
 
-def suggestions(word: str, names: Iterable[str]) -> list[str]:
+def similar_commands(word: str, names: Iterable[str]) -> list[str]:
     """The commands that a word may have meant, the nearest first. The rule is that of spf13/cobra."""
     word = word.lower()
     distances = {

@@ -50,11 +50,11 @@ def run_search(session: Session, line: Line) -> None:
     try:
         for item in each(search(session.http, _build_query(session, line))):
             if isinstance(item, LogNotice):
-                session.warn(escape(f"Warning: {item}"))
+                session.warn(escape_controls(f"Warning: {item}"))
             else:
                 printer.print(item)
     except PartialResult as partial:
-        raise CommandError(escape(str(partial))) from None
+        raise CommandError(escape_controls(str(partial))) from None
     except KeyboardInterrupt:
         raise Exit(1) from None  # like kubectl logs
     if not printer.has_printed:
@@ -116,7 +116,7 @@ def _build_query(session: Session, line: Line) -> LogQuery:
     )
 
 
-def escape(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escape control characters, which a terminal would interpret."""
     return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
@@ -141,11 +141,15 @@ class _Printer:
     def _format_text(self, record: bytes) -> bytes:
         line = LogLine.decode(record)
         if line.truncated:
-            self._warn(escape(f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut"))
+            self._warn(
+                escape_controls(
+                    f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut"
+                )
+            )
         head = f"[{self._source(line)}] " if self._prefix else ""
         head += f"{line.timestamp} " if self._timestamps else ""
         text = head.encode(errors="backslashreplace") + line.data
-        return escape(text.decode(errors="backslashreplace")).encode() if self._terminal else text
+        return escape_controls(text.decode(errors="backslashreplace")).encode() if self._terminal else text
 
     def _source(self, line: LogLine) -> str:
         if line.component:

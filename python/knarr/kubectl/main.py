@@ -20,7 +20,7 @@ from knarr.kubectl import commands, kuberc, plugins
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, format_for_user
 from knarr.kubectl.flags import Flag, parse
-from knarr.kubectl.help import KUBECTL_ORDER, format_help, suggestions
+from knarr.kubectl.help import KUBECTL_ORDER, format_help, similar_commands
 from knarr.kubectl.session import GLOBAL, Fallback, Session
 
 _COMPLETE: Final = "__complete"
@@ -228,7 +228,7 @@ def _import_command(package: ModuleType, name: str) -> ModuleType:
 def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageError:
     if len(path) > 1:
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
-    near = sorted(suggestions(word, names(package)), key=KUBECTL_ORDER.index)
+    near = sorted(similar_commands(word, names(package)), key=KUBECTL_ORDER.index)
     hint = "".join(f"\n\t{name}" for name in near)
     message = f'unknown command "{word}" for "{" ".join(path)}"'
     return UsageError(f"{message}\n\nDid you mean this?{hint}\n" if near else message)

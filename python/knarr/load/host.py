@@ -76,7 +76,7 @@ def connection_budget(nodes: int, watches: int, others: int) -> int:
     return max(1, least, min(nodes, int(free * _FILE_LIMIT_SHARE)))
 
 
-class Usage:
+class CpuUsage:
     """The harness's own CPU time and the machine's, since this object was created."""
 
     def __init__(self) -> None:

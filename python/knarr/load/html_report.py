@@ -55,7 +55,7 @@ def comparison_page(one: Result, other: Result) -> str:
     parts = [
         _render_verdict(one, "A: "),
         _render_verdict(other, "B: "),
-        *map(_render_table, report.comparison(one, other)),
+        *map(_render_table, report.comparison_tables(one, other)),
         _render_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
         *_usage_plots([one, other]),
     ]

@@ -17,7 +17,7 @@ _LOCAL_HINT: Final = "run this on the servers' machine, as their user"
 _MEMBERS: Final = "/knarr/v1/members"
 
 
-async def members(client: HttpClient) -> list[dict[str, Any]]:
+async def list_members(client: HttpClient) -> list[dict[str, Any]]:
     """The masters of a knarr cluster; empty for any other."""
     try:
         found: list[dict[str, Any]] = json.loads(await client.request("GET", _MEMBERS, timeout_seconds=5))["members"]
@@ -29,16 +29,16 @@ async def members(client: HttpClient) -> list[dict[str, Any]]:
 async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
     """The control plane's addresses: those of its servers, and those for replication between masters."""
     found = [address_of(server) for server in client.connection.servers]
-    for member in await members(client):
+    for member in await list_members(client):
         host, _, port = member["address"].rpartition(":")
         if host:
             found.append((host.strip("[]"), int(port)))
     return found
 
 
-async def find(client: HttpClient, word: str) -> RoleProcess:
+async def find_process(client: HttpClient, word: str) -> RoleProcess:
     """The process with that role, or the API server of the leader. Raises Refusal."""
-    several = await members(client)
+    several = await list_members(client)
     leading = next((each["address"] for each in several if each["leads"]), "")
     if word == LEADER:
         host, _, port = leading.rpartition(":")

@@ -12,7 +12,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.api.masters import api_address, ready_addresses
 from knarr.load.host import is_local
-from knarr.load.leader import members
+from knarr.load.leader import list_members
 
 _SLICE: Final = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes"
 _PROBE_SECONDS: Final = 5.0
@@ -32,7 +32,7 @@ async def with_all_masters(client: HttpClient, connection: Connection, allow_rem
 async def _list_masters(client: HttpClient) -> list[str]:
     """knarr's members, or else the endpoints of the Service `kubernetes`. Those lack masters on loopback, and all have
     the leader's port."""
-    own = [api_address(member["address"]) for member in await members(client) if member["address"]]
+    own = [api_address(member["address"]) for member in await list_members(client) if member["address"]]
     if len(own) > 1:
         return own
     try:

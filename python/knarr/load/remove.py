@@ -26,7 +26,7 @@ _PROGRESS_SECONDS: Final = 5.0
 _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 
 
-async def remove(
+async def remove_run_objects(
     client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
 ) -> None:
     """Delete the run's objects: namespaces first, because the nodes have to terminate their pods. `kinds` are the

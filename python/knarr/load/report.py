@@ -17,7 +17,7 @@ _TOTAL: Final = "control plane"
 _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
 
 
-def table(rows: Sequence[Sequence[str]]) -> str:
+def format_table(rows: Sequence[Sequence[str]]) -> str:
     """Each column is as wide as its widest text; the first row is the header."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
     return "\n".join(
@@ -52,16 +52,20 @@ def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
     return call_name(row), *counts, *times, format_limit(row["limit_ms"]), format_slo_status(row)
 
 
-def text(result: Result) -> str:
-    parts = [table([("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL"), *map(call_cells, result["calls"])])]
+def format_result(result: Result) -> str:
+    parts = [
+        format_table([("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL"), *map(call_cells, result["calls"])])
+    ]
     if result["served"]:
         head = ("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")
         # JSON and the HTML page contain all of them; show only the worst here
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
-        parts.append(table([head, *map(call_cells, worst)]))
+        parts.append(format_table([head, *map(call_cells, worst)]))
     if result["processes"]:
         parts.append(
-            table([("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(usage_cells, result["processes"])])
+            format_table(
+                [("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(usage_cells, result["processes"])]
+            )
         )
     return "\n".join(["\n\n".join(parts), "", *remarks(result)])
 
@@ -132,7 +136,7 @@ def load(path: str) -> Result:
     """Read the output of `-o json`. Raises Refusal, OSError."""
     try:
         result: Result = json.loads(Path(path).read_bytes())
-        text(result)
+        format_result(result)
     except (ValueError, KeyError, TypeError, AttributeError):
         raise Refusal(
             f"{path} is not the result of a run", "create one with: knarr load SCENARIO -o json > FILE"
@@ -142,10 +146,10 @@ def load(path: str) -> Result:
 
 def compare(one: Result, other: Result) -> str:
     heads = [f"{side}: {remarks(result)[0]}" for side, result in zip("AB", (one, other), strict=True)]
-    return "\n\n".join(["\n".join(heads), *map(table, comparison(one, other))])
+    return "\n\n".join(["\n".join(heads), *map(format_table, comparison_tables(one, other))])
 
 
-def comparison(one: Result, other: Result) -> list[list[Sequence[str]]]:
+def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
     """The latencies of two runs as a table, and their CPU time and memory as another. A ratio is B divided by A."""
     calls = [{call_name(row): row for row in result["calls"]} for result in (one, other)]
     latencies: list[Sequence[str]] = [("WHAT", "P50 A", "P50 B", "P99 A", "P99 B", "B/A", "LEVEL A", "LEVEL B")]

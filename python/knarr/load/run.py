@@ -23,15 +23,15 @@ from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
-from knarr.load.host import Usage, connection_budget
+from knarr.load.host import CpuUsage, connection_budget
 from knarr.load.masters import with_all_masters
 from knarr.load.nodes import HollowNodes
-from knarr.load.remove import remove
+from knarr.load.remove import remove_run_objects
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
 from knarr.load.steps import LABEL, Progress, Reporter, Steps, WaitTimeout
-from knarr.load.watcher import Watcher
+from knarr.load.watcher import ServerMonitor
 from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError
 from knarr.values import merged
@@ -95,8 +95,8 @@ class _Run:
         version = await self._fetch_version()
         kinds = await self._resolve_kinds()
         await self._refuse_existing_namespaces()
-        steps, began, usage = self._steps, clock.now(), Usage()
-        watcher = Watcher(self._client, steps.recorder)
+        steps, began, usage = self._steps, clock.now(), CpuUsage()
+        watcher = ServerMonitor(self._client, steps.recorder)
         work = asyncio.create_task(self._run_scenario(watcher))
         ended_early = False
 
@@ -121,7 +121,9 @@ class _Run:
                 result |= {"version": version, "began": format_time(began), "seconds": round(seconds, 2)}
                 show(result | figures | {"harness": harness})
             kinds |= {made.resource for made in steps.object_sets.values()}
-            await remove(self._client, steps, self._nodes, {each for each in kinds if not each.namespaced}, self._say)
+            await remove_run_objects(
+                self._client, steps, self._nodes, {each for each in kinds if not each.namespaced}, self._say
+            )
         finally:
             steps.close()
             if self._nodes is not None:
@@ -148,7 +150,7 @@ class _Run:
             "watching": nodes.running.watching,
         }
 
-    def _result(self, watcher: Watcher, stopped: str) -> Result:
+    def _result(self, watcher: ServerMonitor, stopped: str) -> Result:
         steps = self._steps
         rows, judged = steps.recorder.rows(), watcher.served()
         return {
@@ -215,7 +217,7 @@ class _Run:
 
     # ---- the run ----
 
-    async def _run_scenario(self, watcher: Watcher) -> None:
+    async def _run_scenario(self, watcher: ServerMonitor) -> None:
         reporter = asyncio.create_task(self._report_progress())
         try:
             try:

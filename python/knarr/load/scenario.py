@@ -146,7 +146,7 @@ class Scenario:
     """A validated scenario."""
 
     name: str
-    reader: Reader
+    reader: StepParser
     steps: tuple[Step, ...] = ()
     script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
     nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
@@ -171,7 +171,7 @@ def included_scenarios() -> list[str]:
     return sorted(path.stem for path in SHIPPED.glob("*.yaml"))
 
 
-def find(word: str, given: Mapping[str, float | str]) -> Scenario:
+def load_scenario(word: str, given: Mapping[str, float | str]) -> Scenario:
     """Load an included scenario or a file. `given` holds the command line's overrides. Raises Refusal, OSError."""
     path = SHIPPED / f"{word}.yaml" if word in included_scenarios() else Path(word)
     if not path.exists():
@@ -224,7 +224,7 @@ def _locate_errors(fields: Mapping[str, Any], key: str) -> Iterator[None]:
 
 def _parse_header(
     fields: Mapping[str, Any], name: str, given: Mapping[str, float | str]
-) -> tuple[dict[str, Any], Reader]:
+) -> tuple[dict[str, Any], StepParser]:
     """The scenario's own fields, and a parser for steps that knows its defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
     found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name)
@@ -233,7 +233,7 @@ def _parse_header(
         if "watches" in found:
             raise Refusal("the profile agent has a fixed number of watches", "omit 'watches' and --watches")
         found["watches"] = len(AGENT_WATCHES) + 1
-    reader = Reader({**_DEFAULTS, **{key: found[key] for key in _DEFAULTS if key in found}})
+    reader = StepParser({**_DEFAULTS, **{key: found[key] for key in _DEFAULTS if key in found}})
     return {key: found[key] for key in own & found.keys()}, reader
 
 
@@ -250,7 +250,7 @@ def _load_script(path: Path, name: str, given: Mapping[str, float | str]) -> Sce
     return Scenario(name, reader, script=function, **top)
 
 
-class Reader:
+class StepParser:
     """Parses steps in order, because later ones refer to the objects of earlier ones."""
 
     def __init__(self, defaults: dict[str, Any]) -> None:

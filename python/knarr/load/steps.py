@@ -22,7 +22,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
 from knarr.load import scenario
-from knarr.load.leader import find as find_process
+from knarr.load.leader import find_process
 from knarr.load.nodes import HollowNodes
 from knarr.load.pod_startup import StartupTracker
 from knarr.load.slo import FAILED, Call, Recorder

@@ -20,7 +20,7 @@ _HARNESS: Final = RoleProcess(HARNESS, os.getpid())
 _REMOTE: Final = RoleProcess("server, by its /metrics", 0)
 
 
-class Watcher:
+class ServerMonitor:
     def __init__(self, client: HttpClient, recorder: Recorder) -> None:
         self._client = client
         self._recorder = recorder

@@ -31,9 +31,9 @@ from knarr.client.remote import Session, open_session
 from knarr.client.resources import PODS
 from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
-from knarr.sdk.kinds import Kinds, Target, selector
+from knarr.sdk.kinds import Kinds, Target, format_selector
 from knarr.sdk.log_search import LogSearch
-from knarr.sdk.objects import InputError, Object, read, wrap
+from knarr.sdk.objects import InputError, Object, read, wrap_dicts
 from knarr.sdk.streams import Command, Listing, Logs
 from knarr.sdk.wait import Condition, WaitTimeout, describe_unmet_condition, parse
 
@@ -165,7 +165,11 @@ class Client(LogSearch):
         params = {"limit": str(page)}
         while True:
             response = await self._http.list(
-                resource, scope, label_selector=selector(labels), field_selector=selector(fields), params=params
+                resource,
+                scope,
+                label_selector=format_selector(labels),
+                field_selector=format_selector(fields),
+                params=params,
             )
             items = response.get("items") or []
             for item in items:  # a list states the type of its items only once
@@ -200,7 +204,13 @@ class Client(LogSearch):
                 for item in items:
                     yield Event("ADDED", item)
         events = changes(
-            self._http, resource, scope, revision, labels=selector(labels), fields=selector(fields), deadline=deadline
+            self._http,
+            resource,
+            scope,
+            revision,
+            labels=format_selector(labels),
+            fields=format_selector(fields),
+            deadline=deadline,
         )
         try:
             async for event in events:
@@ -252,7 +262,7 @@ class Client(LogSearch):
         "spec.nodeName"}) as pods: pods.by("node", "node-1")`."""
         from knarr.sdk.informer import Informer
 
-        return Informer(self, kind, namespace, selector(labels), selector(fields), index or {}, on_change)
+        return Informer(self, kind, namespace, format_selector(labels), format_selector(fields), index or {}, on_change)
 
     async def why(self, target: Any = None, name: str = "", namespace: str | None = None) -> Diagnosis:
         """What is wrong with an object, down to the cause; without one, with anything in the namespace. `print` the
@@ -357,7 +367,7 @@ class Client(LogSearch):
     def _validate(self, item: Mapping[str, Any]) -> Object:
         if not isinstance(item, Mapping):
             raise InputError(f"an object is a dict, not {type(item).__name__}")
-        found: Object = wrap(dict(item))
+        found: Object = wrap_dicts(dict(item))
         problem = check(found)
         if problem is not None:
             raise InputError(problem)

@@ -116,7 +116,7 @@ class Kinds:
         return "" if given == ALL else self.namespace(resource, given)
 
 
-def selector(given: str | Mapping[str, Any] | None) -> str:
+def format_selector(given: str | Mapping[str, Any] | None) -> str:
     """Format a selector: a str is used unchanged, and {"app": "web"} becomes `app=web`."""
     if not given:
         return ""

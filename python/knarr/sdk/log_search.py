@@ -11,7 +11,7 @@ from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, Moment, nanoseconds, pod_or_workload, search
 from knarr.logs.query import LogQuery
-from knarr.sdk.kinds import ALL, Kinds, selector
+from knarr.sdk.kinds import ALL, Kinds, format_selector
 
 
 class LogSearch:
@@ -62,7 +62,7 @@ class LogSearch:
             pod=pod,
             workload=workload,
             container=container,
-            label_selector=selector(labels),
+            label_selector=format_selector(labels),
             node=node,
             system=system,
             component=component,

@@ -32,7 +32,7 @@ class Object(dict[str, Any]):
             raise AttributeError(f"{_display_name(self)} has no field {name!r}{near}") from None
 
     def __setattr__(self, name: str, value: Any) -> None:
-        self[name] = wrap(value)
+        self[name] = wrap_dicts(value)
 
     def __delattr__(self, name: str) -> None:
         try:
@@ -55,17 +55,17 @@ def _display_name(item: Mapping[str, Any]) -> str:
     return f"{item['kind']} {namespace}{meta['name']}"
 
 
-def wrap(value: Any) -> Any:
+def wrap_dicts(value: Any) -> Any:
     """The value with every dict in it converted to an Object."""
     if isinstance(value, dict):
         if type(value) is Object:
             return value
         made = Object()
         for key, member in value.items():
-            made[key] = wrap(member)
+            made[key] = wrap_dicts(member)
         return made
     if isinstance(value, list):
-        return [wrap(member) for member in value]
+        return [wrap_dicts(member) for member in value]
     return value
 
 
@@ -113,7 +113,7 @@ def _unpack_lists(document: Any, where: str) -> list[Object]:
         for name in ("name", "namespace"):
             if not isinstance(meta.get(name) or "", str):
                 raise InputError(f"{where}: metadata.{name} must be a string, not {meta[name]!r:.40}: put it in quotes")
-    return [wrap(dict(item)) for item in items]
+    return [wrap_dicts(dict(item)) for item in items]
 
 
 def _represent_error(dumper: SafeRepresenter, error: ApiError) -> Node:

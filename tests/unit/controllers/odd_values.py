@@ -14,7 +14,7 @@ from knarr.apiserver.local import Local
 from knarr.client.protocol import Object
 from knarr.controllers import load
 from knarr.errors import StatusError
-from knarr.kubectl.apply.patch_schema import Schema, schema
+from knarr.kubectl.apply.patch_schema import Schema, find_schema
 
 SEEDS = range(int(os.environ.get("ODD_SEEDS", "5")))
 RESOURCES = {watch.resource.kind: watch.resource for controller in load() for watch in controller.watches}
@@ -81,7 +81,7 @@ def odd_objects(server: Local, ordinary: list[Object], rng: Random, changes: int
 
 def mutate(item: Object, rng: Random) -> tuple[Object, str]:
     """A changed copy, and a description of the change. Fields that are set are chosen more often."""
-    item, kind = copy.deepcopy(item), schema(item["apiVersion"], item["kind"])
+    item, kind = copy.deepcopy(item), find_schema(item["apiVersion"], item["kind"])
     assert kind is not None
     places = list(_places(item, kind, item["kind"]))
     weights = [(1 if is_set else 0.3) * (0.1 if "emplate.spec" in path else 1) for *_, path, is_set in places]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.builder import matches
+from knarr.kubectl.resource.builder import matches_selector
 
 
 def check(selector: str, labels: dict[str, str], *, expected: bool) -> None:
-    assert matches(selector, {"metadata": {"labels": labels}}) is expected
+    assert matches_selector(selector, {"metadata": {"labels": labels}}) is expected
 
 
 def test_each_requirement() -> None:
@@ -25,4 +25,4 @@ def test_each_requirement() -> None:
 def test_mistakes() -> None:
     for selector in ("a=b=c", "a in b", "!a=b", "a b", "a>b"):
         with pytest.raises(CommandError):
-            matches(selector, {})
+            matches_selector(selector, {})

@@ -8,14 +8,14 @@ import pytest
 from knarr.client.drain import Options, Verdict, drain_verdict
 from knarr.client.errors import NotFound
 from knarr.kits.text.gofmt import duration
-from knarr.kubectl.commands.taint import apply_taints, parse
+from knarr.kubectl.commands.taint import apply_taints, parse_taints
 from knarr.kubectl.errors import CommandError
 
 OLD = {"key": "a", "value": "1", "effect": "NoSchedule"}
 
 
 def test_taints() -> None:
-    wanted, removed = parse(["b=2:NoExecute", "a-"])
+    wanted, removed = parse_taints(["b=2:NoExecute", "a-"])
     assert wanted == [{"key": "b", "value": "2", "effect": "NoExecute"}]
     assert apply_taints([OLD], wanted, [], overwrite=False) == ("tainted", [*wanted, OLD])
     assert apply_taints([OLD], [], removed, overwrite=False) == ("untainted", [])
@@ -35,7 +35,7 @@ def test_taints() -> None:
 )
 def test_wrong_taints(word: str, why: str) -> None:
     with pytest.raises(CommandError, match=why):
-        parse([word])
+        parse_taints([word])
 
 
 def pod(*, owner: str = "", phase: str = "Running", volumes: Any = (), annotations: Any = None) -> dict[str, Any]:

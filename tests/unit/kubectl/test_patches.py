@@ -19,7 +19,7 @@ from knarr.api.apps.v1.deployment import KIND
 from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
 from knarr.kubectl.apply import create_patch as patches
-from knarr.kubectl.apply.patch_schema import Schema, schema
+from knarr.kubectl.apply.patch_schema import Schema, find_schema
 from knarr.kubectl.apply.patcher import Patcher, three_way_patch, two_way_patch
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.resource.mutation import with_last_applied
@@ -94,7 +94,7 @@ def machinery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_core.Machin
 
 
 def known(kind: str, version: str = "v1") -> Schema:
-    found = schema(version, kind)
+    found = find_schema(version, kind)
     assert found is not None
     return found
 
@@ -224,7 +224,7 @@ def test_an_item_without_its_key() -> None:
 
 
 def test_custom_kinds_have_no_schema() -> None:
-    assert schema("sea.example/v1", "Boat") is None
+    assert find_schema("sea.example/v1", "Boat") is None
 
 
 def test_a_field_of_a_newer_server_needs_a_merge_patch() -> None:

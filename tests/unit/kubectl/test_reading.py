@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.client.errors import InputError
-from knarr.kubectl.commands.wait import condition
+from knarr.kubectl.commands.wait import parse_for_flag
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.explain.openapi_v3 import Explainer, wrap
 from knarr.kubectl.printers.sorter import sort_objects
@@ -66,13 +66,13 @@ def test_explain_recursion() -> None:
 def test_condition(text: str, met: bool) -> None:
     conditions = [{"type": "Ready", "status": "True"}, {"type": "Old", "status": "True", "observedGeneration": 1}]
     pod = {"metadata": {"generation": 2}, "status": {"phase": "Running", "conditions": conditions}}
-    assert condition(text)(pod) is met
+    assert parse_for_flag(text)(pod) is met
 
 
 @pytest.mark.parametrize("text", ["nonsense", "jsonpath={.a}=", "jsonpath={.a}=b=c", "jsonpath="])
 def test_wrong_condition(text: str) -> None:
     with pytest.raises((CommandError, InputError)):
-        condition(text)
+        parse_for_flag(text)
 
 
 @given(st.lists(st.none() | st.integers(0, 20), min_size=1, max_size=300))

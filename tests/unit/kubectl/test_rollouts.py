@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.workloads.rollouts import same_template, status
+from knarr.kubectl.workloads.rollouts import rollout_status, same_template
 
 
 def workload(kind: str, spec: dict[str, Any] | None = None, **found: Any) -> dict[str, Any]:
@@ -55,7 +55,7 @@ def workload(kind: str, spec: dict[str, Any] | None = None, **found: Any) -> dic
     ],
 )
 def test_status(item: dict[str, Any], said: str, done: bool) -> None:
-    text, complete = status(item)
+    text, complete = rollout_status(item)
     assert said in text
     assert complete is done
 
@@ -63,13 +63,13 @@ def test_status(item: dict[str, Any], said: str, done: bool) -> None:
 def test_failures() -> None:
     late = workload("Deployment", conditions=[{"type": "Progressing", "reason": "ProgressDeadlineExceeded"}])
     with pytest.raises(CommandError, match='deployment "x" exceeded its progress deadline'):
-        status(late)
+        rollout_status(late)
     with pytest.raises(CommandError, match=r"desired revision \(2\) is different from the running revision \(3\)"):
-        status(late, revision=2)
+        rollout_status(late, revision=2)
     with pytest.raises(CommandError, match="only available for RollingUpdate"):
-        status(workload("DaemonSet", {"updateStrategy": {"type": "OnDelete"}}))
+        rollout_status(workload("DaemonSet", {"updateStrategy": {"type": "OnDelete"}}))
     with pytest.raises(CommandError, match=r"no status viewer has been implemented for ReplicaSet\.apps"):
-        status(workload("ReplicaSet"))
+        rollout_status(workload("ReplicaSet"))
 
 
 def test_templates_are_compared_without_their_hash() -> None:

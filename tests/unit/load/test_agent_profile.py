@@ -118,5 +118,5 @@ async def test_masters_on_one_machine_are_used_at_their_own_ports(monkeypatch: p
     client: Any = AsyncMock()
     members = [{"address": "127.0.0.2:6444"}, {"address": "127.0.0.3:7444"}]
     client.request.return_value = json.dumps({"members": members})
-    found = await masters.with_all_masters(client, Connection(("https://balancer",)), elsewhere=True)
+    found = await masters.with_all_masters(client, Connection(("https://balancer",)), allow_remote=True)
     assert found.servers == ("https://127.0.0.2:6443", "https://127.0.0.3:7443")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.refusal import Refusal
-from knarr.load.scenario import Create, List, Together, Watch, find, included_scenarios, parse
+from knarr.load.scenario import Create, List, Together, Watch, included_scenarios, load_scenario, parse
 from knarr.load.steps import LABEL, with_run_label
 
 MANUAL = Path(__file__).parents[3] / "docs" / "load.md"
@@ -18,7 +18,7 @@ MAP = "object: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
 def test_shipped_scenarios_are_valid_and_described() -> None:
     assert included_scenarios() == ["churn", "density", "failover", "list-storm", "rollout", "watch-storm"]
     for name in included_scenarios():
-        assert find(name, {}).steps
+        assert load_scenario(name, {}).steps
         assert f"| `{name}` |" in MANUAL.read_text()
 
 
@@ -83,9 +83,9 @@ def test_wrong_scenarios_are_refused_in_one_line(text: str, message: str) -> Non
 
 def test_a_flag_that_would_change_nothing_is_refused() -> None:
     with pytest.raises(Refusal, match="--count has no effect on churn"):
-        find("churn", {"count": 3})
+        load_scenario("churn", {"count": 3})
     with pytest.raises(Refusal, match="the command line: 'rate' is a number per second, greater than 0, not inf"):
-        find("churn", {"rate": float("inf")})
+        load_scenario("churn", {"rate": float("inf")})
 
 
 def test_texts_are_what_kubernetes_makes_of_them() -> None:
@@ -104,13 +104,13 @@ def test_a_scenario_may_be_written_like_a_manifest() -> None:
 def test_the_manuals_program_is_valid(tmp_path: Path) -> None:
     [example] = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.S)
     (tmp_path / "own.py").write_text(example)
-    assert find(str(tmp_path / "own.py"), {}).nodes == 2
+    assert load_scenario(str(tmp_path / "own.py"), {}).nodes == 2
 
 
 def test_a_scenario_in_python_has_the_same_fields(tmp_path: Path) -> None:
     file = tmp_path / "own.py"
     file.write_text("import os\nnodes = 3\nrate = 7\nasync def steps(load):\n    pass\n")
-    found = find(str(file), {"nodes": 2})
+    found = load_scenario(str(file), {"nodes": 2})
     assert found.nodes == 2 and found.script is not None
     [step] = [found.reader.step({"list": {"kind": "pods", "duration": 1}}, "x")]
     assert getattr(step, "rate", None) == 7
@@ -121,11 +121,11 @@ def test_a_scenario_in_python_has_the_same_fields(tmp_path: Path) -> None:
     ):
         file.write_text(text)
         with pytest.raises(Refusal, match=message):
-            find(str(file), {})
+            load_scenario(str(file), {})
 
 
 def test_steps_can_be_done_together() -> None:
-    [step] = find("failover", {}).steps
+    [step] = load_scenario("failover", {}).steps
     assert isinstance(step, Together) and [each.word for each in step.steps] == ["churn", "kill"]
 
 

@@ -11,7 +11,7 @@ from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 from knarr.load.host import connection_budget, is_local
 from knarr.load.html_report import comparison_page, render_page
-from knarr.load.report import compare, text
+from knarr.load.report import compare, format_result
 from knarr.load.server_metrics import Metrics
 from knarr.load.server_metrics import rows as served
 from knarr.load.slo import FAILED, Call, Recorder, percentile
@@ -61,10 +61,16 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
         "faults": [{"fault": "killed etcd", "at": 1.0, "gap": 0.25}],
         "harness": {"cores": 0.5, "of": 2, "share": 0.25, "tired": True},
     }  # fmt: skip
-    assert "MISSED" in text(result) and "1 Timeout" in text(result) and "all cores" in text(result)
-    assert "killed etcd at 1.0 s: requests succeeded again after 0.25 s" in text(result)
-    assert "etcd     1.0 s  1.00   0.50        9 MiB" in text(result)
-    assert "the nodes shared 1 connections" in text(result) and "1 of the nodes were not Ready" in text(result)
+    assert (
+        "MISSED" in format_result(result)
+        and "1 Timeout" in format_result(result)
+        and "all cores" in format_result(result)
+    )
+    assert "killed etcd at 1.0 s: requests succeeded again after 0.25 s" in format_result(result)
+    assert "etcd     1.0 s  1.00   0.50        9 MiB" in format_result(result)
+    assert "the nodes shared 1 connections" in format_result(
+        result
+    ) and "1 of the nodes were not Ready" in format_result(result)
     shown = render_page(result)
     assert "<b>" not in shown and "<i>" not in shown and "http://" not in shown and "<script" not in shown
     plots = [part.split("</svg>")[0] for part in shown.split("<svg")[1:]]

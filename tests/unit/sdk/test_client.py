@@ -19,7 +19,7 @@ import yaml
 from knarr import Client
 from knarr.client import Conflict, ConnectionFailed, Invalid, NotFound
 from knarr.client.kubeconfig import ConfigError, Connection
-from knarr.sdk.objects import InputError, Object, read, wrap
+from knarr.sdk.objects import InputError, Object, read, wrap_dicts
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
 
@@ -54,7 +54,7 @@ def client(kubeconfig: Path) -> Iterator[SyncClient]:
 
 
 def test_objects_are_dicts_with_attributes() -> None:
-    made: Any = wrap({"kind": "Pod", "metadata": {"name": "a", "labels": {"app": "x"}}, "items": [{"from": 1}]})
+    made: Any = wrap_dicts({"kind": "Pod", "metadata": {"name": "a", "labels": {"app": "x"}}, "items": [{"from": 1}]})
     assert made.metadata.labels.app == made["metadata"]["labels"]["app"] == "x"
     assert callable(made.items) and made["items"][0]["from"] == 1
     made.spec = {"nodeName": "n"}

@@ -63,9 +63,9 @@ def command(
     from knarr.client.kubeconfig import ConfigError, connect
     from knarr.load.host import is_local
     from knarr.load.run import run
-    from knarr.load.scenario import find
+    from knarr.load.scenario import load_scenario
 
-    chosen = find(scenario[0], {name: value for name, value in given.items() if value is not None})
+    chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
     try:
         connection = connect(kubeconfig, context_name or "")
     except ConfigError as error:
@@ -89,7 +89,7 @@ def command(
 
             click.echo(json.dumps(result))
         else:
-            click.echo(report.text(result))
+            click.echo(report.format_result(result))
 
     asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))
     context.exit(0 if held else 1)

@@ -55,7 +55,7 @@ class Schema:
 
 
 @cache
-def schema(api_version: str, kind: str) -> Schema | None:
+def find_schema(api_version: str, kind: str) -> Schema | None:
     """The type of a built-in kind. None for others: they have no strategic merge patch."""
     group, _, version = api_version.rpartition("/")
     wanted = [group, version, kind]

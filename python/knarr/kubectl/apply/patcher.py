@@ -19,7 +19,7 @@ from knarr.kubectl.apply.create_patch import (
     two_way_merge_patch,
     two_way_strategic_patch,
 )
-from knarr.kubectl.apply.patch_schema import Schema, UnknownField, schema
+from knarr.kubectl.apply.patch_schema import Schema, UnknownField, find_schema
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.resource.mutation import last_applied, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
@@ -65,7 +65,7 @@ def _check_conflicts(place: Place, patch: Object, live: Object) -> None:
     """Raises CommandError if the patch changes a field that somebody has changed since the last apply."""
     _, theirs = two_way_patch(place, json_loads(last_applied(live) or "{}"), without_last_applied(live))
     resource = place.served.resource
-    if fields := ", ".join(conflicting_fields(schema(resource.api_version, resource.kind), patch, theirs)):
+    if fields := ", ".join(conflicting_fields(find_schema(resource.api_version, resource.kind), patch, theirs)):
         raise CommandError(f"--overwrite is false, and the patch conflicts with changes since the last apply: {fields}")
 
 
@@ -95,7 +95,7 @@ def _strategic_or_merge_patch(
     """A strategic patch if possible. Custom kinds have none, and a newer server may have fields whose lists we cannot
     merge."""
     resource = place.served.resource
-    known = schema(resource.api_version, resource.kind)
+    known = find_schema(resource.api_version, resource.kind)
     if known is not None:
         try:
             return "strategic", by_schema(known)

@@ -15,7 +15,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, printer
-from knarr.kubectl.resource.builder import FILES, manifests
+from knarr.kubectl.resource.builder import FILES, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 10
@@ -46,7 +46,7 @@ def _approve_or_deny(session: Session, line: Line, verb: str, condition: str) ->
 
 
 def _find_requests(session: Session, line: Line) -> Iterator[Place]:
-    for item in manifests(session, line.flags):
+    for item in read_manifests(session, line.flags):
         if item.place.served.resource.kind != "CertificateSigningRequest":
             found = item.place.served.resource
             wanted = "CertificateSigningRequest.certificates.k8s.io"

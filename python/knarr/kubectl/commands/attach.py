@@ -7,7 +7,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import CONTAINER, lookup, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pod_of, running_timeout
 
 
 def _attach(session: Session, line: Line) -> None:
@@ -19,7 +19,7 @@ def _attach(session: Session, line: Line) -> None:
     if len(words) > 2:
         saw = f"saw {len(words)}: [{' '.join(words)}]"
         raise CommandError(f"expected POD, TYPE/NAME, or TYPE NAME, (at most 2 arguments) {saw}")
-    pod = pod_of(session, lookup(session, "/".join(words)), flags.pod_running_timeout)
+    pod = pod_of(session, fetch_by_name(session, "/".join(words)), flags.pod_running_timeout)
     attach(session, pod.place, flags.container)
 
 

@@ -24,9 +24,9 @@ from knarr.kubectl.generators.debug import (
 from knarr.kubectl.generators.objects import random_suffix
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
 from knarr.kubectl.resource.builder import FILENAME, Item
-from knarr.kubectl.resource.watch import states
+from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, named_or_in_files
+from knarr.kubectl.workloads.pods import CONTAINER, fetch_targets
 
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")
 _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
@@ -36,7 +36,7 @@ def _debug(session: Session, line: Line) -> None:
     flags = line.flags
     options = _parse_options(flags, line.after_dash)
     _validate_flags(session, line, options)
-    for item in named_or_in_files(session, line.before_dash):
+    for item in fetch_targets(session, line.before_dash):
         kind = item.object["kind"]
         if kind == "Node":
             pod, container = _debug_node(session, options, item.place.name)
@@ -213,7 +213,7 @@ def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
 def _wait_for_container(session: Session, place: Place, container: str) -> None:
     """Wait until the container runs or has ended, and say why it does not start. Raises ApiError."""
     reported = set[str]()
-    for pod in states(session, place):
+    for pod in watch_object(session, place):
         if pod is None:
             raise NotFound(404, "NotFound", f'pods "{place.name}" not found')
         if _has_started(session, pod, container, reported):

@@ -12,7 +12,13 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
-from knarr.kubectl.resource.delete import DELETE, DeleteOptions, delete, targets, wait
+from knarr.kubectl.resource.delete import (
+    DELETE_FLAGS,
+    DeleteOptions,
+    delete_objects,
+    deletion_targets,
+    wait_for_deletions,
+)
 from knarr.kubectl.session import Place, Session
 
 
@@ -36,12 +42,12 @@ def _delete(session: Session, line: Line) -> None:
             "The resource may continue to run on the cluster indefinitely."
         )
     errors: list[Exception] = []
-    found: Iterator[tuple[Place, str]] = targets(session, line, errors)
+    found: Iterator[tuple[Place, str]] = deletion_targets(session, line, errors)
     if flags.interactive:
         found = iter(_confirm(session, list(found)))
     if session.flags.namespace and not flags.all_namespaces:
         found = _warn_if_cluster_scoped(session, found)
-    tried = delete(session, found, how, errors)
+    tried = delete_objects(session, found, how, errors)
     selected = flags.all or flags.selector or flags.field_selector
     if flags.ignore_not_found or (selected and not flags.is_given("ignore-not-found")):
         errors = [error for error in errors if not isinstance(error, NotFound)]
@@ -49,7 +55,7 @@ def _delete(session: Session, line: Line) -> None:
     if not tried:
         session.say("No resources found")
     elif flags.wait and how.dry == "none":
-        wait(session, tried, flags.timeout)
+        wait_for_deletions(session, tried, flags.timeout)
 
 
 def _grace_period(flags: Flags) -> int:
@@ -98,7 +104,7 @@ COMMAND = Command(
         FIELD_SELECTOR,
         ALL,
         ALL_NAMESPACES,
-        *DELETE,
+        *DELETE_FLAGS,
         Flag("now", "Stop pods immediately. The same as --grace-period=1.", default=False),
         Flag("force", "Do not wait until a pod has stopped. It may go on running on its node.", default=False),
         Flag("wait", "Wait until the objects are gone.", default=True),

@@ -13,7 +13,7 @@ from knarr.kubectl.describe.describing import describe, readable
 from knarr.kubectl.describe.pods import describe_deleted_pod
 from knarr.kubectl.errors import CommandError, format_for_user, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find_targets
 from knarr.kubectl.session import Place, Session
 
 _PAGE: Final = 500
@@ -26,7 +26,7 @@ def _describe(session: Session, line: Line) -> None:
         raise CommandError(f"You must specify the type of resource to describe. {listing}")
     errors: dict[str, Exception] = {}  # by their text, so that each is shown once
     printed = False
-    for target in find(session, line, lists=True):
+    for target in find_targets(session, line, lists=True):
         for say in _descriptions(session, line, target):
             try:
                 message = say()

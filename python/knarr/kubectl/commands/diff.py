@@ -26,7 +26,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, format_for_user
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import hide_managed_fields
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests, require_only_files
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
 from knarr.kubectl.resource.mutation import field_manager, require_name, warn_if_deleting, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
@@ -57,7 +57,7 @@ def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     params = {"dryRun": "All", "fieldManager": field_manager_name(flags)}
     namespaces, uids = set(), set()
-    for item in manifests(session, flags):
+    for item in read_manifests(session, flags):
         old, new = _live_and_merged(session, item, params)
         if old:
             uids.add(old["metadata"]["uid"])

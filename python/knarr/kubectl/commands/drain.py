@@ -5,11 +5,11 @@ from __future__ import annotations
 from knarr.client.drain import Options, check_pod, is_overdue, remove
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.drain.nodes import nodes, print_result, set_schedulability
+from knarr.kubectl.drain.nodes import print_result, select_nodes, set_schedulability
 from knarr.kubectl.errors import AggregateError, CommandError, join_messages
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, dry_run
-from knarr.kubectl.resource.builder import SELECTOR, pages
+from knarr.kubectl.resource.builder import SELECTOR, list_pages
 from knarr.kubectl.session import Object, Place, Session
 from knarr.values import selector_requirements
 
@@ -20,7 +20,7 @@ def _drain(session: Session, line: Line) -> None:
         selector_requirements(flags.pod_selector)
     except ValueError:
         raise CommandError("--pod-selector=<pod_selector> must be a valid label selector") from None
-    found = nodes(session, line)
+    found = select_nodes(session, line)
     set_schedulability(session, found, unschedulable=True)
     failed: list[str] = []
     errors: list[Exception] = []
@@ -68,7 +68,7 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
 def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object], list[str], list[str]]:
     """The pods to remove, the warnings, and the errors. Raises ApiError."""
     query = {"fieldSelector": f"spec.nodeName={node}", "labelSelector": flags.pod_selector}
-    lists = pages(session, Place(session.kind("pods")), flags, **query)
+    lists = list_pages(session, Place(session.kind("pods")), flags, **query)
     options = _drain_options(flags)
     chosen = []
     warnings: dict[str, list[str]] = {}

@@ -13,7 +13,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import NO_HEADERS, PRINT, Printer, format_printer, items_of
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.printers.tabwriter import Table, escape_controls
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, with_type_meta
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, list_pages, with_type_meta
 from knarr.kubectl.session import Object, Place, Session
 
 _PAGE = 500
@@ -29,7 +29,7 @@ def _events(session: Session, line: Line) -> None:
     if flags.watch:
         return _watch(session, place, about, show)
     found: list[Object] = []
-    for page in pages(session, place, flags, fieldSelector=about):
+    for page in list_pages(session, place, flags, fieldSelector=about):
         found += [with_type_meta(each, page) for each in page["items"] or [] if _matches_types(session, each)]
     if not found:
         session.warn(

@@ -8,7 +8,7 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, execute
 from knarr.kubectl.resource.builder import FILENAME
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, named_or_in_files, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, fetch_targets, pod_of, running_timeout
 
 
 def _exec(session: Session, line: Line) -> None:
@@ -21,7 +21,7 @@ def _exec(session: Session, line: Line) -> None:
         raise CommandError("pod, type/name or --filename must be specified")
     if not line.after_dash:
         raise CommandError("you must specify at least one command for the container")
-    items = list(named_or_in_files(session, line.before_dash[:1]))
+    items = list(fetch_targets(session, line.before_dash[:1]))
     if len(items) != 1:
         raise CommandError("cannot exec into multiple objects at a time" if items else "the file has no objects")
     pod = pod_of(session, items[0], flags.pod_running_timeout)

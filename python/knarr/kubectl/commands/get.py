@@ -20,9 +20,9 @@ from knarr.kubectl.resource.builder import (
     FIELD_SELECTOR,
     FILES,
     SELECTOR,
+    fetch_one,
     find_places,
-    get,
-    pages,
+    list_pages,
     with_type_meta,
 )
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
@@ -129,9 +129,9 @@ def _fetch_all(session: Session, targets: Sequence[Place], *, accept: str) -> tu
         try:
             if target.name:
                 query.pop("limit", None)
-                found.append((target, get(session, target, flags.subresource, query, accept)))
+                found.append((target, fetch_one(session, target, flags.subresource, query, accept)))
             else:
-                found += [(target, page) for page in pages(session, target, flags, accept=accept, **query)]
+                found += [(target, page) for page in list_pages(session, target, flags, accept=accept, **query)]
         except ApiError as error:
             if not (flags.ignore_not_found and isinstance(error, NotFound)):
                 errors.append(error)

@@ -18,7 +18,7 @@ from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, lookup, pods_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pods_of, running_timeout
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
@@ -112,7 +112,7 @@ def _since_time(text: str) -> str:
 
 def _lookup(session: Session, word: str) -> Item:
     try:
-        return lookup(session, word)
+        return fetch_by_name(session, word)
     except NotFound as error:
         why = f'{error.message} in namespace "{session.namespace}"'
         raise CommandError(f"error from server (NotFound): {why}") from None

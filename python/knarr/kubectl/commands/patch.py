@@ -14,7 +14,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, format_open_error, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
-from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
+from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, read_manifests
 from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, write_params
 from knarr.kubectl.session import Object, Session
@@ -59,7 +59,7 @@ def _patch(session: Session, line: Line) -> None:
         for_each(session, line, change)
         return
     errors: list[Exception] = []
-    for found in manifests(session, flags, errors):
+    for found in read_manifests(session, flags, errors):
         with collect_errors(errors):
             change(found)
     raise_all(errors)

@@ -17,7 +17,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import lookup, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import fetch_by_name, pod_of, running_timeout
 
 
 class _Listener(NamedTuple):
@@ -31,7 +31,7 @@ def _port_forward(session: Session, line: Line) -> None:
         raise line.usage_error("TYPE/NAME and list of ports are required for port-forward")
     if flags.pod_running_timeout <= 0:
         raise line.usage_error("--pod-running-timeout must be higher than zero")
-    item = lookup(session, words[0])
+    item = fetch_by_name(session, words[0])
     pod = pod_of(session, item, flags.pod_running_timeout)
     ports = parse_ports(words[1:], item.object, pod.object)
     phase = pod.object["status"].get("phase")

@@ -10,8 +10,8 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, Item, manifests
-from knarr.kubectl.resource.delete import DELETE, DeleteOptions, delete, wait
+from knarr.kubectl.resource.builder import FILES, Item, read_manifests
+from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_objects, wait_for_deletions
 from knarr.kubectl.resource.mutation import (
     RECORD,
     SAVE_CONFIG,
@@ -35,12 +35,12 @@ def _replace(session: Session, line: Line) -> None:
     _validate_flags(flags)
     errors: list[Exception] = []
     if flags.force:
-        items = list(manifests(session, flags, errors))
+        items = list(read_manifests(session, flags, errors))
         raise_all(errors)
         return _recreate(session, items)
     show = printer(session, "replaced")
     params, dry = write_params(flags), dry_run(flags)
-    for item in manifests(session, flags, errors):
+    for item in read_manifests(session, flags, errors):
         wanted = with_saved_config(item.object, flags)
         try:
             show(wanted if dry == "client" else _put(session, item.place, wanted, params))
@@ -77,9 +77,9 @@ def _recreate(session: Session, items: list[Item]) -> None:
     flags = session.flags
     errors: list[Exception] = []
     how = DeleteOptions.of(session, flags, flags.grace_period or 1)  # a grace period of 0 could lose data
-    deleted = delete(session, [(item.place, item.source) for item in items], how, errors)
+    deleted = delete_objects(session, [(item.place, item.source) for item in items], how, errors)
     raise_all([error for error in errors if not isinstance(error, NotFound)])
-    wait(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)
+    wait_for_deletions(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)
     show = printer(session, "replaced")
     params = write_params(flags)
     errors.clear()
@@ -107,7 +107,7 @@ COMMAND = Command(
         SUBRESOURCE,
         field_manager("kubectl-replace"),
         Flag("force", "Delete the objects and create them anew.", default=False),
-        *DELETE,
+        *DELETE_FLAGS,
         Flag("wait", "Has no effect: --force always waits until the objects are gone.", default=False),
         raw.RAW,
     ),

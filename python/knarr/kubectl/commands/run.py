@@ -18,13 +18,13 @@ from knarr.kubectl.generators.objects import (
     new_object,
     non_empty,
     parse_labels,
-    send,
+    post_object,
     typed_printer,
 )
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
-from knarr.kubectl.resource.delete import CASCADE, DELETE, parse_cascade
+from knarr.kubectl.resource.delete import CASCADE, DELETE_FLAGS, parse_cascade
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout
@@ -42,7 +42,7 @@ _IMAGE: Final = re.compile(
 #: kubectl accepts these flags of `delete` here, and ignores them.
 _IGNORED: Final = (
     *FILES,
-    *(flag for flag in DELETE if flag is not CASCADE),
+    *(flag for flag in DELETE_FLAGS if flag is not CASCADE),
     Flag("force", "", default=False),
     Flag("wait", "", default=False),
 )
@@ -66,9 +66,9 @@ def _run(session: Session, line: Line) -> None:
     attached = flags.attach if flags.is_given("attach") else flags.stdin
     _validate_attach_flags(line, attached=attached)
     show = typed_printer(session, "created")
-    pod = send(session, PODS, apply_overrides(_build_pod(session, line), flags))
+    pod = post_object(session, PODS, apply_overrides(_build_pod(session, line), flags))
     if flags.expose:
-        show(send(session, SERVICES, _build_service(session, line)))
+        show(post_object(session, SERVICES, _build_service(session, line)))
         if flags.output == "yaml":
             session.say("---")
     if attached:

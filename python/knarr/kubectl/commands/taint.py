@@ -24,7 +24,7 @@ def _taint(session: Session, line: Line) -> None:
     flags = line.flags
     resources, words = _split_arguments(line.words)
     try:
-        wanted, removed = parse(words)
+        wanted, removed = parse_taints(words)
     except CommandError as error:
         raise line.usage_error(str(error)) from None
     kind = session.kind(resources[0])
@@ -89,7 +89,7 @@ def _validate_arguments(flags: Flags, resources: list[str], wanted: list[Object]
         raise CommandError("at least one resource name must be specified since 'all' parameter is not set")
 
 
-def parse(words: list[str]) -> tuple[list[Object], list[Object]]:
+def parse_taints(words: list[str]) -> tuple[list[Object], list[Object]]:
     """The taints to set (`key=value:NoSchedule`) and to remove (`key:NoSchedule-`, or `key-` for all effects). Raises
     CommandError."""
     wanted: list[Object] = []

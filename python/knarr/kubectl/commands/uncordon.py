@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.drain.nodes import nodes, set_schedulability
+from knarr.kubectl.drain.nodes import select_nodes, set_schedulability
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import DRY_RUN
 from knarr.kubectl.resource.builder import SELECTOR
@@ -11,7 +11,7 @@ from knarr.kubectl.session import Session
 
 
 def _uncordon(session: Session, line: Line) -> None:
-    set_schedulability(session, nodes(session, line), unschedulable=False)
+    set_schedulability(session, select_nodes(session, line), unschedulable=False)
 
 
 COMMAND = Command("NODE... [flags]", "Allow new pods on nodes again.", _uncordon, (SELECTOR, DRY_RUN))

@@ -28,7 +28,7 @@ from knarr.kubectl.resource.builder import (
     fetch,
     find_places,
 )
-from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, states, until_gone
+from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone, watch_object
 from knarr.kubectl.session import Object, Place, Session
 
 _POLL_SECONDS: Final = 0.5  # seconds between checks for an object that does not exist yet
@@ -39,7 +39,7 @@ def _wait(session: Session, line: Line) -> None:
     flags = line.flags
     show = printer(session, "condition met")
     word = flags.for_.lower()
-    test = None if word in ("create", "delete") else condition(flags.for_)
+    test = None if word in ("create", "delete") else parse_for_flag(flags.for_)
     if flags.local:
         return _check_files(session, line, test, show)
     end = time.monotonic() + (FOREVER_SECONDS if flags.timeout < 0 else flags.timeout)
@@ -52,7 +52,7 @@ def _wait(session: Session, line: Line) -> None:
             for item in fetch(session, place, flags):
                 count += 1
                 if word == "delete":
-                    if not until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
+                    if not wait_until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
                         raise _timeout_error(session, item.place)
                     show(item.object)
                 else:
@@ -77,7 +77,7 @@ def _check_files(session: Session, line: Line, test: Test | None, show: Printer)
     raise_all(errors)
 
 
-def condition(text: str) -> Test:
+def parse_for_flag(text: str) -> Test:
     """The test for the value of --for. Raises CommandError, InputError."""
     if text.startswith("jsonpath="):
         _, *values = VALUE_SEPARATOR.split(text.removeprefix("jsonpath="))
@@ -108,7 +108,7 @@ def _wait_until_created(session: Session, line: Line, end: float) -> None:
 
 def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
     """Wait until the object passes the test, and return it. Raises NotFound, CommandError."""
-    for found in states(session, item.place, seconds_left(end)):
+    for found in watch_object(session, item.place, seconds_left(end)):
         if found is None:
             found = session.get(item.place.path())  # raises NotFound, unless the object was recreated
         if test(found):

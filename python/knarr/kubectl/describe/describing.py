@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from knarr.kubectl.describe import access, network, nodes, pods, policies, scaling, settings, storage, workloads
-from knarr.kubectl.describe.generic import generic
+from knarr.kubectl.describe.generic import describe_generic
 from knarr.kubectl.describe.registry import KINDS, Describer
-from knarr.kubectl.describe.subject import Subject, events, write_events
+from knarr.kubectl.describe.subject import Subject, find_events, write_events
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.session import Object, Place, Session
 
 #: Importing these modules registers their describers.
 _FILES = (access, network, nodes, pods, policies, scaling, settings, storage, workloads)
 
-_GENERIC = Describer(generic, (), events)
+_GENERIC = Describer(describe_generic, (), find_events)
 
 
 def readable(session: Session, place: Place) -> Place:

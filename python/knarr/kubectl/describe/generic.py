@@ -13,7 +13,7 @@ _ACRONYMS: Final = ("API", "URL", "UID", "OSB", "GUID")
 _WORDS: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|-+")
 
 
-def generic(subject: Subject, text: Text) -> None:
+def describe_generic(subject: Subject, text: Text) -> None:
     write_header(subject, text)
     meta = {key: value for key, value in subject.meta.items() if key not in _SHOWN_ABOVE}
     _describe_fields(text, subject.item | {"metadata": meta})

@@ -9,7 +9,7 @@ from knarr.codec import Quantity
 from knarr.kubectl.describe.amounts import ZERO, Amounts, pod_limits, pod_requests, sum_amounts
 from knarr.kubectl.describe.containers import describe_resources
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, events, events_about, write_labels, write_probed_conditions
+from knarr.kubectl.describe.subject import Subject, events_about, find_events, write_labels, write_probed_conditions
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import age, field_name, format_local_time, join_values
 from knarr.kubectl.session import Object
@@ -35,7 +35,7 @@ _SYSTEM = {
 
 def _node_events(subject: Subject) -> list[Object]:
     """Find a node's events: controllers report them under its uid, the kubelet under its name."""
-    return [*events(subject), *events_about(subject, kind="Node", uid=subject.name)]
+    return [*find_events(subject), *events_about(subject, kind="Node", uid=subject.name)]
 
 
 @describes("", "Node", events=_node_events)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from knarr.kubectl.describe.subject import Subject, events
+from knarr.kubectl.describe.subject import Subject, find_events
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.session import Object
 
@@ -26,7 +26,7 @@ KINDS: Final[dict[tuple[str, str], Describer]] = {}
 
 
 def describes(
-    group: str, kind: str, *, versions: tuple[str, ...] = ("v1",), events: Events | None = events
+    group: str, kind: str, *, versions: tuple[str, ...] = ("v1",), events: Events | None = find_events
 ) -> Callable[[Write], Write]:
     """Marks the function that describes a kind."""
 

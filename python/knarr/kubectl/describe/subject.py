@@ -61,7 +61,7 @@ class Subject:
                 return found
 
 
-def events(subject: Subject) -> list[Object]:
+def find_events(subject: Subject) -> list[Object]:
     """Find the object's Events."""
     return events_about(subject, kind=subject.item["kind"], uid=subject.meta.get("uid", ""))
 

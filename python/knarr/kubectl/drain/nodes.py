@@ -11,7 +11,7 @@ from knarr.kubectl.resource.builder import Item, fetch
 from knarr.kubectl.session import Object, Place, Session
 
 
-def nodes(session: Session, line: Line) -> list[Item]:
+def select_nodes(session: Session, line: Line) -> list[Item]:
     """The nodes selected by name or by --selector. Raises CommandError, ApiError."""
     flags, words = line.flags, line.words
     if not words and not flags.is_given("selector"):

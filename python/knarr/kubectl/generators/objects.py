@@ -65,7 +65,7 @@ def create(session: Session, resource: Resource, item: Object, failure: str = ""
     """Create the object and print the result. If the server rejects it, raises CommandError with the prefix `failure`,
     or ApiError if there is no prefix."""
     show = typed_printer(session, done)
-    show(send(session, resource, item, failure))
+    show(post_object(session, resource, item, failure))
 
 
 def typed_printer(session: Session, done: str) -> Printer:
@@ -75,7 +75,7 @@ def typed_printer(session: Session, done: str) -> Printer:
     return printer(session, done)
 
 
-def send(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
+def post_object(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
     """Create the object and return the server's version, or `item` itself with --dry-run=client."""
     flags = session.flags
     parameters = write_params(flags)
@@ -102,7 +102,7 @@ def container(name: str, image: str, command: Iterable[str] = (), *, port: int |
     return {"name": name, "image": image, **non_empty(command=list(command), ports=ports), "resources": {}}
 
 
-def template(containers: list[Object], *, restart: str = "", labels: Mapping[str, str] | None = None) -> Object:
+def pod_template(containers: list[Object], *, restart: str = "", labels: Mapping[str, str] | None = None) -> Object:
     return {"metadata": metadata(labels=labels), "spec": {"containers": containers} | non_empty(restartPolicy=restart)}
 
 

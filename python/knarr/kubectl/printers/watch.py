@@ -15,7 +15,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of
 from knarr.kubectl.printers.table import TablePrinter, as_table
-from knarr.kubectl.resource.builder import pages, selectors, with_type_meta
+from knarr.kubectl.resource.builder import list_pages, selector_params, with_type_meta
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
 #: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
@@ -66,12 +66,12 @@ def _fetch_current(session: Session, target: Place, accept: str) -> Iterator[Obj
     if target.name:
         yield session.get(target.path(), accept=accept)
     else:
-        yield from pages(session, target, session.flags, accept=accept)
+        yield from list_pages(session, target, session.flags, accept=accept)
 
 
 def _watch_changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
     """Watch for the changes that follow the list response `last`."""
-    query = selectors(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
+    query = selector_params(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
     if target.name:
         query = {"resourceVersion": "0", "fieldSelector": f"metadata.name={target.name}"}
     return session.changes(Place(target.served, target.namespace).path(), query, accept=accept)

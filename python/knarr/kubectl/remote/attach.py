@@ -8,8 +8,8 @@ from knarr.client.errors import NotFound
 from knarr.client.workloads import default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.remote.streams import attach_or_log
-from knarr.kubectl.resource.delete import DeleteOptions, deleted_message, remove
-from knarr.kubectl.resource.watch import states
+from knarr.kubectl.resource.delete import DeleteOptions, delete_object, deleted_message
+from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Object, Place, Session
 
 _ENDED = ("Succeeded", "Failed")
@@ -50,7 +50,7 @@ def _can_attach(pod: Object) -> bool:
 
 
 def _wait_for(session: Session, place: Place, test: Callable[[Object], bool]) -> Object:
-    for pod in states(session, place, session.flags.pod_running_timeout):
+    for pod in watch_object(session, place, session.flags.pod_running_timeout):
         if pod is None:
             raise CommandError(f'pods "{place.name}" not found')
         if test(pod):
@@ -70,7 +70,7 @@ def _raise_pod_failure(session: Session, place: Place, pod: Object) -> None:
 
 def _delete(session: Session, place: Place, how: DeleteOptions) -> None:
     try:
-        remove(session, place, how)
+        delete_object(session, place, how)
     except NotFound:
         return
     if not session.flags.quiet:

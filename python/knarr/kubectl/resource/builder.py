@@ -35,7 +35,7 @@ ALL: Final = Flag("all", "All objects of the kinds in the namespace.", default=F
 ALL_NAMESPACES: Final = Flag("all-namespaces", "Objects of all namespaces.", default=False, short="A")
 
 _JSON_TYPES: Final = {bool: "bool", int: "number", float: "number", str: "string", list: "array", dict: "object"}
-MISSING: Final = """You must provide one or more resources by argument or filename.
+NO_RESOURCES_MESSAGE: Final = """You must provide one or more resources by argument or filename.
 Example resource specifications include:
    '-f rsrc.yaml'
    '--filename=rsrc.json'
@@ -54,7 +54,7 @@ class Item(NamedTuple):
 # ---- named on the command line ----
 
 
-def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
+def resolve_arguments(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
     """Resolve the arguments and selectors. With `lists`, a bare kind means all its objects. Raises CommandError."""
     flags, words = line.flags, line.words
     selected = any(name in flags and getattr(flags, name) for name in ("all", "selector", "field-selector"))
@@ -70,7 +70,7 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
         kinds = dict.fromkeys(session.kind(word) for word in bulk)
         return [Place(kind, scope if kind.resource.namespaced else "") for kind in kinds]
     if not named and not bulk:
-        raise CommandError(MISSING)
+        raise CommandError(NO_RESOURCES_MESSAGE)
     pairs = named or [(bulk[0], name) for name in names]
     if not pairs:
         for word in bulk:
@@ -135,7 +135,7 @@ def use_kustomization(flags: Flags) -> None:
     flags.filename = (flags.kustomize,)
 
 
-def manifests(
+def read_manifests(
     session: Session, flags: Flags, errors: list[Exception] | None = None, *, local: bool = False
 ) -> Iterator[Item]:
     """Yield the objects in the files of -f. Each CommandError is appended to `errors` if that is given, and raised
@@ -169,7 +169,7 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
                     except CommandError as error:
                         _collect_or_raise(error, errors)
                         continue
-                    if not selector or matches(selector, item):
+                    if not selector or matches_selector(selector, item):
                         yield source, item
         except YamlError as error:
             _collect_or_raise(CommandError(f"error parsing {source}: {_kubectl_message(error)}"), errors)
@@ -177,7 +177,7 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
             _collect_or_raise(error, errors)
 
 
-def matches(selector: str, item: Object) -> bool:
+def matches_selector(selector: str, item: Object) -> bool:
     """Whether an object has the labels. Raises CommandError."""
     try:
         return selector_matches(selector, (item.get("metadata") or {}).get("labels"))
@@ -289,24 +289,27 @@ def _check_types(item: Any, source: str) -> None:
 # ---- both ----
 
 
-def find(
+def find_targets(
     session: Session, line: Line, *, lists: bool = False, errors: list[Exception] | None = None
 ) -> Iterator[Place | Item]:
-    """Yield the objects in the files of -f, or the places that the arguments name. See `manifests` for `errors`."""
+    """Yield the objects in the files of -f, or the places in the arguments. See `read_manifests` for `errors`."""
     if "filename" in line.flags and line.flags.filename:
         if line.words:
             why = "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"
             raise CommandError(why)
-        yield from manifests(session, line.flags, errors)
+        yield from read_manifests(session, line.flags, errors)
     else:
-        yield from places(session, line, lists=lists)
+        yield from resolve_arguments(session, line, lists=lists)
 
 
 def find_places(
     session: Session, line: Line, *, lists: bool = False, errors: list[Exception] | None = None
 ) -> Iterator[Place]:
-    """Like `find`, but yield only the place of an object from a file."""
-    return (each.place if isinstance(each, Item) else each for each in find(session, line, lists=lists, errors=errors))
+    """Like `find_targets`, but yield only the place of an object from a file."""
+    return (
+        each.place if isinstance(each, Item) else each
+        for each in find_targets(session, line, lists=lists, errors=errors)
+    )
 
 
 def for_each(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
@@ -336,15 +339,15 @@ def fetch(session: Session, place: Place, flags: Flags) -> list[Item]:
     """The current state of an object, or of all selected objects. Raises ApiError."""
     if place.name:
         subresource = flags.subresource if "subresource" in flags else ""
-        return [Item(place, get(session, place, subresource))]
+        return [Item(place, fetch_one(session, place, subresource))]
     return [
         _item_from_list(place.served, each, page)
-        for page in pages(session, place, flags)
+        for page in list_pages(session, place, flags)
         for each in page["items"] or []
     ]
 
 
-def get(
+def fetch_one(
     session: Session, place: Place, subresource: str = "", query: Params | None = None, accept: str = JSON
 ) -> Object:
     """Fetch one object. If its namespace does not exist, the error says so. Raises ApiError."""
@@ -362,9 +365,9 @@ def get(
     return item
 
 
-def pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, **query: str) -> Iterator[Object]:
+def list_pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, **query: str) -> Iterator[Object]:
     """List the selected objects of a kind, in pages of --chunk-size. Raises ApiError."""
-    query = selectors(flags) | query
+    query = selector_params(flags) | query
     if "chunk-size" in flags and flags.chunk_size:
         query.setdefault("limit", str(flags.chunk_size))
     while True:
@@ -388,7 +391,7 @@ def _explain_error(error: ApiError, place: Place, query: dict[str, str]) -> ApiE
     return type(error)(error.code, error.reason, f"{text}: {error.message}", error.details)
 
 
-def selectors(flags: Flags) -> dict[str, str]:
+def selector_params(flags: Flags) -> dict[str, str]:
     """The query that selects objects of a list."""
     query = {"labelSelector": "selector", "fieldSelector": "field-selector"}
     return {name: getattr(flags, flag) if flag in flags else "" for name, flag in query.items()}

@@ -15,9 +15,9 @@ from knarr.client.errors import ApiError, Forbidden
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run
-from knarr.kubectl.resource.builder import Item, fetch, find
+from knarr.kubectl.resource.builder import Item, fetch, find_targets
 from knarr.kubectl.resource.mutation import require_name, with_source
-from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, until_gone
+from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone
 from knarr.kubectl.session import Object, Place, Session
 
 CASCADE: Final = Flag(
@@ -26,7 +26,7 @@ CASCADE: Final = Flag(
     "background",
     bare="background",
 )
-DELETE: Final = (
+DELETE_FLAGS: Final = (
     CASCADE,
     Flag("grace-period", "How many seconds a pod has to stop. Negative: as the pod says.", -1),
     Flag("timeout", "How long to wait until the objects are gone. 0: as long as it takes.", 0.0),
@@ -66,9 +66,9 @@ def parse_cascade(session: Session, text: str) -> str:
     return _POLICIES[text]
 
 
-def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[tuple[Place, str]]:
+def deletion_targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[tuple[Place, str]]:
     """Yield the place and source file of each object to delete. Objects that are named directly are not fetched."""
-    for target in find(session, line, errors=errors):
+    for target in find_targets(session, line, errors=errors):
         if isinstance(target, Item):
             yield target.place, target.source
         elif target.name:
@@ -80,7 +80,7 @@ def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[t
                 errors.append(error)
 
 
-def delete(
+def delete_objects(
     session: Session, places: Iterable[tuple[Place, str]], how: DeleteOptions, errors: list[Exception]
 ) -> list[tuple[Place, str]]:
     """Delete objects and report each deletion. Failures are appended to `errors`. Returns each object's place and uid,
@@ -90,7 +90,7 @@ def delete(
         uid = ""
         try:
             if how.dry != "client":
-                uid = remove(session, place, how)
+                uid = delete_object(session, place, how)
             session.say(deleted_message(place, how))
         except (ApiError, CommandError) as error:
             errors.append(with_source(error, "deleting", source))
@@ -98,7 +98,7 @@ def delete(
     return found
 
 
-def remove(session: Session, place: Place, how: DeleteOptions) -> str:
+def delete_object(session: Session, place: Place, how: DeleteOptions) -> str:
     """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
     require_name(place)
     response = session.ask("DELETE", place.path(), body=how.body())
@@ -117,12 +117,12 @@ def deleted_message(place: Place, how: DeleteOptions) -> str:
     return f'{str(place).partition("/")[0]} "{place.name}" {operation}'
 
 
-def wait(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float) -> None:
+def wait_for_deletions(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float) -> None:
     """Wait until the objects are gone. A timeout of 0 means no limit. Raises CommandError, ApiError."""
     end = time.monotonic() + (seconds or FOREVER_SECONDS)
     try:
         for place, uid in deleted:
-            if not until_gone(session, place, uid, seconds_left(end)):
+            if not wait_until_gone(session, place, uid, seconds_left(end)):
                 what = f"{place.served.resource.plural}/{place.name}"
                 raise CommandError(f"timed out waiting for the condition on {what}")
     except Forbidden:  # a user may be allowed to delete, but not to read

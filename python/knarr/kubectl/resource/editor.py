@@ -35,7 +35,7 @@ _SHELL_CHARACTERS: Final = "\"'\\"
 
 
 @dataclass
-class _Results:
+class _EditResult:
     """The result of one attempt."""
 
     reasons: list[str] = field(default_factory=list)  # errors to show as comments when the editor reopens
@@ -55,7 +55,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
     shown = [without_metadata(item.object, "managedFields") for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
     original = text = encode(whole, output)
-    results = _Results()
+    results = _EditResult()
     path: Path | None = None
     while True:
         comments = head + "".join(results.reasons) if output == "yaml" else ""
@@ -66,7 +66,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
                 raise CommandError("Edit cancelled, no valid changes were saved.")
             if old is not None:
                 old.unlink(missing_ok=True)
-            results = _Results()
+            results = _EditResult()
             documents = _parse_edits(text, items[0].place, results, session)
             if not results.reasons:
                 if _equal_ignoring_comments(original, text):
@@ -87,7 +87,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
         text = _without_comments(text)
 
 
-def _parse_edits(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
+def _parse_edits(text: str, place: Place, results: _EditResult, session: Session) -> list[Object]:
     """Parse the edited objects. Errors are added to `results`, which reopens the editor."""
     documents, problems = [], ["invalid object to validate"]
     try:
@@ -110,7 +110,12 @@ def _parse_edits(text: str, place: Place, results: _Results, session: Session) -
 
 
 def _submit_all(
-    session: Session, items: Sequence[Item], documents: list[Object], submit: Submit, results: _Results, creates: bool
+    session: Session,
+    items: Sequence[Item],
+    documents: list[Object],
+    submit: Submit,
+    results: _EditResult,
+    creates: bool,
 ) -> None:
     for document in documents:
         item = next((item for item in items if creates or _identity(item.object) == _identity(document)), None)
@@ -136,7 +141,7 @@ def _identity(item: Object) -> tuple[Any, ...]:
     return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))
 
 
-def _record_rejection(session: Session, place: Place, causes: list[str], results: _Results) -> None:
+def _record_rejection(session: Session, place: Place, causes: list[str], results: _EditResult) -> None:
     session.warn(f"error: {_display_name(place)} is invalid")
     results.reasons.append(_format_error_comment(f"{_display_name(place)} was not valid", causes))
 

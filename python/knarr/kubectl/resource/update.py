@@ -11,7 +11,7 @@ from typing import Final
 from knarr.client.errors import ApiError
 from knarr.codec import ProtobufError, protobuf_decode, protobuf_encode
 from knarr.kubectl.apply.create_patch import two_way_strategic_patch
-from knarr.kubectl.apply.patch_schema import schema
+from knarr.kubectl.apply.patch_schema import find_schema
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import typed_printer
@@ -21,7 +21,7 @@ from knarr.kubectl.resource.mutation import RECORD, field_manager, record_cause,
 from knarr.kubectl.session import Object, Session
 
 #: Flags of every `set` command.
-SET: Final = (
+SET_FLAGS: Final = (
     *PRINT,
     *FILES,
     ALL,
@@ -61,7 +61,7 @@ def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[lis
 
 def strategic_diff(before: Object, after: Object) -> Object:
     """The strategic merge patch between two states of an object of a built-in kind."""
-    known = schema(before["apiVersion"], before["kind"])
+    known = find_schema(before["apiVersion"], before["kind"])
     assert known is not None, before["kind"]
     return two_way_strategic_patch(known, before, after)
 

@@ -18,12 +18,12 @@ def seconds_left(deadline: float) -> float:
     return max(deadline - time.monotonic(), 0.001)
 
 
-def states(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Object | None]:
+def watch_object(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Object | None]:
     """Yield the object now and after each change, or None when it is gone. Ends after `seconds` (0: never)."""
     return each(watch.states(session.http, place.served.resource, place.namespace, place.name, seconds or math.inf))
 
 
-def until_gone(session: Session, place: Place, uid: str, seconds: float) -> bool:
+def wait_until_gone(session: Session, place: Place, uid: str, seconds: float) -> bool:
     """Wait until the object is deleted or recreated. Returns False after a timeout."""
-    seen = states(session, place, seconds)
+    seen = watch_object(session, place, seconds)
     return any(item is None or bool(uid and item["metadata"]["uid"] != uid) for item in seen)

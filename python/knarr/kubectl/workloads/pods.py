@@ -11,7 +11,7 @@ from typing import Final
 from knarr.client.workloads import Order, default_container, exec_sort_key, selected_pods, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.resource.builder import Item, get, manifests, places
+from knarr.kubectl.resource.builder import Item, fetch_one, read_manifests, resolve_arguments
 from knarr.kubectl.session import Object, Place, Session
 
 CONTAINER: Final = Flag("container", "The container, if the pod has several.", short="c")
@@ -29,20 +29,20 @@ def container_to_use(pod: Object, name: str, notify: Callable[[str], None] | Non
     return name or default_container(pod, notify)
 
 
-def lookup(session: Session, word: str) -> Item:
+def fetch_by_name(session: Session, word: str) -> Item:
     """Fetch the object named by `TYPE/NAME`. A bare name means a pod. Raises CommandError, ApiError."""
-    place = places(session, Line(Flags(()), [word if "/" in word else f"pods/{word}"]))[0]
-    return Item(place, get(session, place))
+    place = resolve_arguments(session, Line(Flags(()), [word if "/" in word else f"pods/{word}"]))[0]
+    return Item(place, fetch_one(session, place))
 
 
-def named_or_in_files(session: Session, words: Sequence[str]) -> Iterator[Item]:
+def fetch_targets(session: Session, words: Sequence[str]) -> Iterator[Item]:
     """The objects that the words name, or those of -f. Raises CommandError, ApiError."""
     if words and session.flags.filename:
         raise CommandError(
             "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"
         )
-    yield from (lookup(session, word) for word in words)
-    yield from (Item(item.place, get(session, item.place)) for item in manifests(session, session.flags))
+    yield from (fetch_by_name(session, word) for word in words)
+    yield from (Item(item.place, fetch_one(session, item.place)) for item in read_manifests(session, session.flags))
 
 
 def pod_of(session: Session, item: Item, timeout: float) -> Item:

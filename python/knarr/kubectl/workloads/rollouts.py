@@ -42,7 +42,7 @@ def check_kind(place: Place, what: str, long: str) -> None:
 # ---- status ----
 
 
-def status(item: Object, revision: int = 0) -> tuple[str, bool]:
+def rollout_status(item: Object, revision: int = 0) -> tuple[str, bool]:
     """The rollout's status message, and whether it is complete. Raises CommandError if it has failed, or is not at
     `revision` (0: any)."""
     match item["kind"]:
@@ -141,7 +141,7 @@ class Revision(NamedTuple):
         return cause
 
 
-def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
+def list_revisions(session: Session, place: Place, item: Object) -> list[Revision]:
     """The workload's revisions, oldest first. Raises ApiError."""
     resource = REPLICA_SETS if item["kind"] == "Deployment" else CONTROLLER_REVISIONS
     query = {"labelSelector": selector_text(item["spec"]["selector"])}

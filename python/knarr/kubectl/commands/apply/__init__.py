@@ -19,8 +19,8 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests, require_only_files
-from knarr.kubectl.resource.delete import DELETE, DeleteOptions, remove, wait
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, read_manifests, require_only_files
+from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_object, wait_for_deletions
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     RECORD,
@@ -60,7 +60,7 @@ def _run(session: Session, line: Line) -> None:
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     apply = _apply_server_side if flags.server_side else _apply_client_side
     errors: list[Exception] = []
-    items = list(manifests(session, flags, errors))
+    items = list(read_manifests(session, flags, errors))
     if not items and not errors:
         raise CommandError("no objects passed to apply")
     params = write_params(flags) | {"fieldManager": field_manager_name(flags)}
@@ -183,8 +183,8 @@ def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, s
 def _recreate(session: Session, item: Item, live: Object, wanted: Object, params: Mapping[str, str]) -> Object:
     """Delete the object and create it anew. If that fails, create the old one again."""
     flags = session.flags
-    uid = remove(session, item.place, DeleteOptions.of(session, flags))
-    wait(session, [(item.place, uid)], flags.timeout or _DELETE_TIMEOUT_SECONDS)
+    uid = delete_object(session, item.place, DeleteOptions.of(session, flags))
+    wait_for_deletions(session, [(item.place, uid)], flags.timeout or _DELETE_TIMEOUT_SECONDS)
     try:
         return _create(session, item, wanted, params)
     except ApiError:
@@ -212,10 +212,10 @@ def _prune(session: Session, items: list[Item], results: list[Object], kinds: li
     pruned = []
     for item in find_stale(session, kinds, sorted(namespaces), uids):
         if how.dry != "client":
-            pruned.append((item.place, remove(session, item.place, how)))
+            pruned.append((item.place, delete_object(session, item.place, how)))
         show(item.object)
     if flags.wait and how.dry == "none":
-        wait(session, pruned, flags.timeout)
+        wait_for_deletions(session, pruned, flags.timeout)
 
 
 COMMAND = Command(
@@ -234,7 +234,7 @@ COMMAND = Command(
         Flag("force-conflicts", "With --server-side: take fields from their owners.", default=False),
         SUBRESOURCE,
         Flag("force", "Delete and create an object if it cannot be changed.", default=False),
-        *DELETE,
+        *DELETE_FLAGS,
         *PRUNE,
         Flag("wait", "With --prune: wait until the pruned objects are gone.", default=False),
         Flag("overwrite", "false: fail instead of changing fields that others have changed.", default=True),

@@ -7,7 +7,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.resource.builder import FILES, MISSING, manifests
+from knarr.kubectl.resource.builder import FILES, NO_RESOURCES_MESSAGE, read_manifests
 from knarr.kubectl.resource.mutation import LAST_APPLIED, compact_json, describe_place, last_applied, with_source
 from knarr.kubectl.session import Object, Place, Session
 
@@ -18,8 +18,8 @@ def _set_last_applied(session: Session, line: Line) -> None:
     show = printer(session, "configured")
     changes: list[tuple[Place, Object, str]] = []
     if not flags.filename:
-        raise CommandError(MISSING)
-    for item in manifests(session, flags):
+        raise CommandError(NO_RESOURCES_MESSAGE)
+    for item in read_manifests(session, flags):
         text = compact_json(item.object) + "\n"
         try:
             live = session.get(item.place.path())

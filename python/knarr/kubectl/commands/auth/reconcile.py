@@ -11,7 +11,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.resource.builder import FILES, Item, manifests
+from knarr.kubectl.resource.builder import FILES, Item, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 3  # somebody may create or delete the object at the same time
@@ -43,7 +43,7 @@ def _reconcile(session: Session, line: Line) -> None:
         _print_change(session, change, remove_extra=remove_extra)
 
     errors: list[Exception] = []
-    for item in manifests(session, flags, errors, local=True):
+    for item in read_manifests(session, flags, errors, local=True):
         with collect_errors(errors):
             if item.place.served.resource.group == GROUP:  # a file may contain other kinds, too
                 reconcile(item)

@@ -9,7 +9,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests, require_only_files
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import RECORD, with_saved_config, with_source, write_params
 from knarr.kubectl.session import Object, Place, Session
@@ -30,7 +30,7 @@ def _create(session: Session, line: Line) -> None:
         item = with_saved_config(item, flags)
         show(item if how == "client" else session.ask("POST", place.path(), parameters, item))
 
-    for each in manifests(session, flags, errors):
+    for each in read_manifests(session, flags, errors):
         count += 1
         try:
             if flags.edit:

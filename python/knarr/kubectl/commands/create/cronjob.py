@@ -5,13 +5,21 @@ from __future__ import annotations
 from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    container,
+    create,
+    metadata,
+    name_argument,
+    new_object,
+    pod_template,
+)
 from knarr.kubectl.session import Session
 
 
 def _create_cronjob(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
-    pods = template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
+    pods = pod_template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
     spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": metadata(name), "spec": {"template": pods}}}
     item = new_object(session, CRON_JOBS, metadata(name), spec=spec, status={})
     create(session, CRON_JOBS, item, "failed to create cronjob: ")

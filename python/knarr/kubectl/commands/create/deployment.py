@@ -13,8 +13,8 @@ from knarr.kubectl.generators.objects import (
     metadata,
     name_argument,
     new_object,
+    pod_template,
     random_suffix,
-    template,
 )
 from knarr.kubectl.session import Session
 
@@ -32,7 +32,7 @@ def _create_deployment(session: Session, line: Line) -> None:
     spec = {
         "replicas": flags.replicas,
         "selector": {"matchLabels": labels},
-        "template": template(containers, labels=labels),
+        "template": pod_template(containers, labels=labels),
         "strategy": {},
     }
     item = new_object(session, DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})

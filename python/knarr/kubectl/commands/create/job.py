@@ -6,7 +6,15 @@ from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create, metadata, name_argument, new_object, template
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    container,
+    create,
+    metadata,
+    name_argument,
+    new_object,
+    pod_template,
+)
 from knarr.kubectl.session import Object, Session
 
 
@@ -19,7 +27,7 @@ def _create_job(session: Session, line: Line) -> None:
     if flags.from_:
         item = _job_from_cronjob(session, name, flags.from_)
     else:
-        spec = {"template": template([container(name, flags.image, command)], restart="Never")}
+        spec = {"template": pod_template([container(name, flags.image, command)], restart="Never")}
         item = new_object(session, JOBS, metadata(name), spec=spec, status={})
     create(session, JOBS, item, "failed to create job: ")
 

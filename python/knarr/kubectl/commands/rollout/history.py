@@ -10,7 +10,14 @@ from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.printers.tabwriter import align
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check_kind, describe_template, require_resource, revisions
+from knarr.kubectl.workloads.rollouts import (
+    CAUSE,
+    Revision,
+    check_kind,
+    describe_template,
+    list_revisions,
+    require_resource,
+)
 
 
 def _history(session: Session, line: Line) -> None:
@@ -21,7 +28,7 @@ def _history(session: Session, line: Line) -> None:
 
     def show(item: Item) -> None:
         check_kind(item.place, "history", "history viewer")
-        found = revisions(session, item.place, item.object)
+        found = list_revisions(session, item.place, item.object)
         chosen = [each for each in found if wanted in (0, each.number)]
         if found and not chosen:
             raise CommandError("unable to find the specified revision")

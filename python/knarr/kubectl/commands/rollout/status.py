@@ -6,9 +6,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import FILES, SELECTOR, for_each
-from knarr.kubectl.resource.watch import states
+from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.workloads.rollouts import require_resource, status
+from knarr.kubectl.workloads.rollouts import require_resource, rollout_status
 
 
 def _status(session: Session, line: Line) -> None:
@@ -22,10 +22,10 @@ def _status(session: Session, line: Line) -> None:
 
 def _watch_rollout(session: Session, place: Place, flags: Flags) -> None:
     """Print each state until the rollout is complete. Raises CommandError."""
-    for item in states(session, place, flags.timeout):
+    for item in watch_object(session, place, flags.timeout):
         if item is None:
             raise CommandError("object has been deleted")
-        message, done = status(item, flags.revision)
+        message, done = rollout_status(item, flags.revision)
         session.say(message)
         if done or not flags.watch:
             return

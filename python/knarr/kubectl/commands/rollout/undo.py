@@ -18,8 +18,8 @@ from knarr.kubectl.workloads.rollouts import (
     Revision,
     check_kind,
     describe_template,
+    list_revisions,
     require_resource,
-    revisions,
     same_template,
 )
 
@@ -49,7 +49,7 @@ def _roll_back(session: Session, place: Place, item: Object, number: int, how: s
     """Roll back to revision `number`, or with 0 to the previous one. Returns the message. Raises CommandError."""
     kind = item["kind"]
     check_kind(place, "rollbacker", "rollbacker")
-    revision = _find_revision(revisions(session, place, item), number, item)
+    revision = _find_revision(list_revisions(session, place, item), number, item)
     if how == "client":
         return ("" if kind == "Deployment" else "will roll back to ") + describe_template(revision.template)
     if item["spec"].get("paused"):

@@ -13,7 +13,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import env_variable
-from knarr.kubectl.resource.update import CONTAINERS, SET, fetch_all, matching_containers, pod_spec, set_fields
+from knarr.kubectl.resource.update import CONTAINERS, SET_FLAGS, fetch_all, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 from knarr.values import variable
 
@@ -194,7 +194,7 @@ COMMAND = Command(
     help="Change the environment variables of containers. NAME- removes one.",
     run=_set_env,
     flags=(
-        *SET,
+        *SET_FLAGS,
         CONTAINERS,
         Flag("env", "A variable to set: NAME=VALUE. May be repeated.", (), short="e"),
         Flag("from", "Set a variable for each key of this object: configmap/NAME or secret/NAME."),

@@ -6,7 +6,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, raise_all
 from knarr.kubectl.flags import Line
 from knarr.kubectl.resource.label_annotate import split_arguments
-from knarr.kubectl.resource.update import SET, matching_containers, pod_spec, set_fields
+from knarr.kubectl.resource.update import SET_FLAGS, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -51,5 +51,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) CONTAINER=IMAGE... [flags]",
     help="Change the images of containers. The container * stands for all of them.",
     run=_set_image,
-    flags=SET,
+    flags=SET_FLAGS,
 )

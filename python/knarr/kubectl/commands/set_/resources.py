@@ -6,7 +6,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import parse_quantities
-from knarr.kubectl.resource.update import CONTAINERS, SET, matching_containers, pod_spec, set_fields
+from knarr.kubectl.resource.update import CONTAINERS, SET_FLAGS, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -37,7 +37,7 @@ COMMAND = Command(
     help="Change what containers request, and their limits.",
     run=_set_resources,
     flags=(
-        *SET,
+        *SET_FLAGS,
         CONTAINERS,
         Flag("limits", "What a container may use at most: 'cpu=1,memory=1Gi'."),
         Flag("requests", "What a container needs: 'cpu=100m,memory=256Mi'."),

@@ -9,7 +9,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.resource.builder import RECURSIVE
-from knarr.kubectl.resource.update import SET, set_fields
+from knarr.kubectl.resource.update import SET_FLAGS, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -36,7 +36,7 @@ COMMAND = Command(
     help="Change which pods belong to a service.",
     run=_set_selector,
     flags=(
-        *(replace(flag, default=True) if flag is RECURSIVE else flag for flag in SET),
+        *(replace(flag, default=True) if flag is RECURSIVE else flag for flag in SET_FLAGS),
         Flag("resource-version", "Only change the service if it has this resource version."),
     ),
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.resource.update import SET, pod_spec, set_fields
+from knarr.kubectl.resource.update import SET_FLAGS, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -25,6 +25,6 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) ACCOUNT [flags]",
     help="Change the service account of pods.",
     run=_set_service_account,
-    flags=SET,
+    flags=SET_FLAGS,
     aliases=("sa",),
 )

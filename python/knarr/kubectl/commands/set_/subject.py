@@ -6,7 +6,7 @@ from knarr.kubectl.auth.rules import GROUP, SUBJECTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.resource.update import SET, set_fields
+from knarr.kubectl.resource.update import SET_FLAGS, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -36,5 +36,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [--user=NAME...] [--group=NAME...] [flags]",
     help="Add users, groups and service accounts to role bindings.",
     run=_set_subject,
-    flags=(*SET, *SUBJECTS),
+    flags=(*SET_FLAGS, *SUBJECTS),
 )

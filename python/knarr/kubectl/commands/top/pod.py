@@ -17,14 +17,14 @@ from knarr.kubectl.printers.metrics import (
     usage_sort_key,
 )
 from knarr.kubectl.printers.tabwriter import Table
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selector_params
 from knarr.kubectl.session import Object, Params, Session
 
 _DELAY_SECONDS = 120  # how long a new pod may lack metrics
 
 
 def _top(session: Session, line: Line) -> None:
-    flags, query = line.flags, selectors(line.flags)
+    flags, query = line.flags, selector_params(line.flags)
     name = optional_name(line)
     if name and any(query.values()):
         raise CommandError("only one of NAME or selector can be provided")
