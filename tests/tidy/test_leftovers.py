@@ -120,11 +120,13 @@ def test_every_module_is_imported_by_somebody() -> None:
 
 
 def found_by_name(name: str) -> bool:
-    """Whether a package imports this module automatically: kinds and kubectl's commands at any depth, others directly
-    below it."""
+    """Whether a package imports this module automatically: kinds and kubectl's commands at any depth, controllers in
+    the directories of their subjects, and other modules directly below their package."""
     for package in FOUND_BY_NAME:
         rest = name.removeprefix(f"knarr.{package}.")
         if rest != name and not any(part.startswith("_") for part in rest.split(".")):
+            if package == "controllers":
+                return rest.count(".") == 1 and not rest.startswith("runtime.")
             return package in ("api", "kubectl.commands") or "." not in rest
     return False
 
