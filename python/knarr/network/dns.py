@@ -22,10 +22,11 @@ from knarr import _core
 from knarr.network.elements import Difference, Elements
 from knarr.network.linux.conntrack import is_stale_flow
 from knarr.network.linux.links import LINK, ip, ip_json, links
-from knarr.network.nft import Nft, Table, delete_stale_flows
+from knarr.network.nft import Nft, Table
 from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Key, Service
+from knarr.network.stale_flows import delete_stale_flows
 
 PORT = 53
 LISTEN_PORTS = range(10053, 10063)

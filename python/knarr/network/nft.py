@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import replace
-from functools import cache, cached_property, partial
+from functools import cache, cached_property
 
 from knarr.kits.system.memory import release_memory
 from knarr.network.elements import (
@@ -37,6 +37,7 @@ from knarr.network.linux.nft_monitor import Monitor
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
 from knarr.network.policy.policies import NAMED_PORT_KEY
 from knarr.network.services import AFFINITY_SECONDS
+from knarr.network.stale_flows import FlowCleaner
 
 log = logging.getLogger("knarr.network")
 
@@ -296,6 +297,7 @@ class ServiceTable(ClusterTable):
     def __init__(self, nft: Nft, cluster_cidr: str) -> None:
         super().__init__(nft, cluster_cidr)
         self._udp = conntrack.UdpTargets()
+        self._flows = FlowCleaner()
 
     def base(self) -> list[str]:
         return base(self.cluster_cidr)
@@ -314,15 +316,7 @@ class ServiceTable(ClusterTable):
     def changed(self, changes: Difference, replaced: bool) -> None:
         """Forget flows to removed endpoints. Packets of known flows skip the table, so they would still go there."""
         if wanted := self._udp.update(changes.delete, changes.add, replaced):
-            delete_stale_flows(partial(conntrack.is_stale_flow, wanted=wanted))
-
-
-def delete_stale_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
-    """Delete stale UDP flows. New flows work even if that fails."""
-    try:
-        conntrack.delete_flows(is_stale)
-    except OSError as error:
-        log.warning("could not delete stale flows: error=%s", error)
+            self._flows.clean(wanted)
 
 
 class PolicyTable(ClusterTable):

@@ -12,9 +12,10 @@ import ipaddress
 from collections.abc import Sequence
 
 from knarr.network.elements import Difference, Elements
-from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, delete_stale_flows, run_once
+from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, run_once
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.pod_routes.routes import TUNNEL
+from knarr.network.stale_flows import delete_stale_flows
 
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 
