@@ -7,6 +7,7 @@ Imports only what every command needs: `knarr get pods` should take no longer th
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import sys
@@ -21,6 +22,7 @@ _ALLOCATIONS_BETWEEN_COLLECTIONS = 200_000
 
 def main() -> None:
     """Entry point of the script `knarr`."""
+    atexit.register(gc.freeze)  # Otherwise Python would search all objects for cycles several times at exit.
     usual_thresholds = gc.get_threshold()
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     open_standard_files()
@@ -36,9 +38,7 @@ def main() -> None:
 
         write_utf8()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
-        code = kubectl.main(arguments, name, local_kubeconfig, others)
-        gc.freeze()  # otherwise the interpreter collects several times while it exits
-        sys.exit(code)
+        sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
 
     gc.set_threshold(*usual_thresholds)
     from knarr.cli.root import root

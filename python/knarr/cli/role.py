@@ -39,5 +39,3 @@ def run_role(name: str, start: Callable[[], None]) -> None:
         if cause.errno in HINTS:  # other errors, such as a refused connection, may be temporary
             notify.report_refusal(os_error_refusal(cause))
         raise
-    finally:
-        gc.freeze()  # Otherwise Python would search all objects for cycles several times at exit.
