@@ -20,7 +20,7 @@ const COST_BUDGET: u64 = 2_500_000;
 pub struct Conditions {
     all: Vec<CompiledExpression>,
     /// Always empty, because conditions cannot use a policy's variables.
-    none: Variables,
+    no_variables: Variables,
 }
 
 impl Conditions {
@@ -32,7 +32,7 @@ impl Conditions {
     pub(crate) fn compile_with(match_conditions: &Value, environment: &Environment) -> Self {
         let list = match_conditions.as_list().unwrap_or_default().iter();
         let compile = |one: &Value| CompiledExpression::new(one.str_at(&["expression"]), environment, &[Type::Bool]);
-        Self { all: list.map(compile).collect(), none: Variables::default() }
+        Self { all: list.map(compile).collect(), no_variables: Variables::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -63,20 +63,21 @@ impl Conditions {
     pub(crate) fn matches_with_params(
         &self,
         request: &Attributes<'_>,
-        seen: &RequestVariables<'_>,
+        variables: &RequestVariables<'_>,
         params: &Value,
         cluster: &dyn Cluster,
     ) -> Result<bool, String> {
         let ask = |question: &knarr_cel::Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.inputs(&NULL, params, true), &self.none, COST_BUDGET, &ask);
-        let (mut wrong, mut all) = (Vec::new(), true);
+        let mut activation =
+            Activation::new(&variables.inputs(&NULL, params, true), &self.no_variables, COST_BUDGET, &ask);
+        let (mut errors, mut all) = (Vec::new(), true);
         for condition in &self.all {
             match activation.evaluate_and_charge(condition).map_err(|exhausted| exhausted.to_string())? {
                 Ok(value) => all &= !matches!(value, Val::Bool(false)),
-                Err(why) => wrong.push(why),
+                Err(why) => errors.push(why),
             }
         }
-        if all && !wrong.is_empty() { Err(join_errors(&wrong)) } else { Ok(all) }
+        if all && !errors.is_empty() { Err(join_errors(&errors)) } else { Ok(all) }
     }
 }
 

@@ -139,10 +139,6 @@ fn match_error_message(why: MatchError) -> String {
 }
 
 impl Policies {
-    pub fn new(policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
-        Self::default().rebuild(policies, bindings)
-    }
-
     /// Rebuilds the policies, compiling only those that have changed.
     pub fn rebuild(&self, policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
         let compiled = policies.iter().filter_map(|policy| {
@@ -172,27 +168,27 @@ impl Policies {
     }
 
     pub fn check(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> PolicyOutcome {
-        let mut checked = PolicyOutcome::default();
+        let mut outcome = PolicyOutcome::default();
         let (group, plural) = (request.resource.group.as_str(), request.resource.plural.as_str());
         if self.0.is_empty() || EXEMPT.contains(&(group, plural)) {
-            return checked;
+            return outcome;
         }
-        let around = OnceCell::new();
+        let namespace = OnceCell::new();
         for (policy, bindings) in self.0.iter().filter(|(policy, _)| policy.matching.may_match(group, plural)) {
             let mut run = Evaluation {
                 policy,
                 request,
                 cluster,
-                namespace_object: &around,
-                checked: &mut checked,
+                namespace_object: &namespace,
+                outcome: &mut outcome,
                 annotations: Vec::new(),
             };
             if let Err(denied) = run.evaluate_bindings(bindings) {
-                checked.denied = Some(*denied);
-                return checked;
+                outcome.denied = Some(*denied);
+                return outcome;
             }
         }
-        checked
+        outcome
     }
 }
 
@@ -203,7 +199,7 @@ struct Evaluation<'a> {
     cluster: &'a dyn Cluster,
     /// The value of `namespaceObject`; None if the namespace does not exist.
     namespace_object: &'a OnceCell<Option<Value>>,
-    checked: &'a mut PolicyOutcome,
+    outcome: &'a mut PolicyOutcome,
     /// Audit annotations, with the different values of all bindings.
     annotations: Vec<(String, Vec<String>)>,
 }
@@ -223,32 +219,27 @@ impl<'a> Evaluation<'a> {
             self.report_misconfiguration(None, &unknown_kind_message(kind));
             return Ok(());
         }
-        let seen = OnceCell::new();
+        let variables = OnceCell::new();
         for binding in bindings {
-            match binding.matching.as_ref().map(|matching| matching.matches(self.request, self.cluster)) {
-                None | Some(Ok(Some(_))) => {}
-                Some(Ok(None)) => continue,
-                Some(Err(why)) => {
-                    self.report_misconfiguration(Some(binding), &match_error_message(why));
-                    continue;
+            let params = match binding.matching.as_ref().map(|matching| matching.matches(self.request, self.cluster)) {
+                None | Some(Ok(Some(_))) => {
+                    resolve_params(self.policy.params.as_ref(), binding.params.as_ref(), self.request, self.cluster)
                 }
-            }
-            let params = match resolve_params(
-                self.policy.params.as_ref(),
-                binding.params.as_ref(),
-                self.request,
-                self.cluster,
-            ) {
+                Some(Ok(None)) => continue,
+                Some(Err(why)) => Err(match_error_message(why)),
+            };
+            let params = match params {
                 Ok(params) => params,
                 Err(why) => {
                     self.report_misconfiguration(Some(binding), &why);
                     continue;
                 }
             };
-            let around = self.namespace()?;
-            let seen = seen.get_or_init(|| RequestVariables::new(self.request, &found, &found.resource, self.cluster));
+            let namespace = self.namespace()?;
+            let variables =
+                variables.get_or_init(|| RequestVariables::new(self.request, &found, &found.resource, self.cluster));
             for params in params {
-                let findings = self.policy.check(self.request, seen, around, &params, self.cluster);
+                let findings = self.policy.check(self.request, variables, namespace, &params, self.cluster);
                 self.apply_findings(binding, findings);
             }
         }
@@ -283,8 +274,8 @@ impl<'a> Evaluation<'a> {
                 let warning = format!(
                     "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {why}"
                 );
-                if !self.checked.warnings.contains(&warning) {
-                    self.checked.warnings.push(warning);
+                if !self.outcome.warnings.contains(&warning) {
+                    self.outcome.warnings.push(warning);
                 }
             }
         }
@@ -315,8 +306,8 @@ impl<'a> Evaluation<'a> {
 
     /// Adds an audit annotation, unless the key is already set.
     fn annotate(&mut self, key: String, value: String) {
-        if !self.checked.annotations.iter().any(|(known, _)| *known == key) {
-            self.checked.annotations.push((key, value));
+        if !self.outcome.annotations.iter().any(|(known, _)| *known == key) {
+            self.outcome.annotations.push((key, value));
         }
     }
 
@@ -329,12 +320,12 @@ impl<'a> Evaluation<'a> {
 
     /// Denies the request. Only the first denial reaches the client.
     fn deny(&mut self, binding: Option<&Binding>, why: &str, reason: &'static str) {
-        if self.checked.denied.is_some() {
+        if self.outcome.denied.is_some() {
             return;
         }
         let by = binding.map_or_else(String::new, |binding| format!(" with binding '{}'", binding.name));
         let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {why}", self.policy.name);
-        self.checked.denied = Some(build_denial(self.request, why, reason));
+        self.outcome.denied = Some(build_denial(self.request, why, reason));
     }
 }
 
@@ -376,7 +367,7 @@ mod tests {
 
     fn policies(policy: &str, binding: &str) -> Policies {
         let binding = object("b", &format!(r#""policyName":"p",{binding}"#));
-        Policies::new(&[object("p", &format!("{PODS},{policy}"))], &[binding])
+        Policies::default().rebuild(&[object("p", &format!("{PODS},{policy}"))], &[binding])
     }
 
     fn check(policy: &str, binding: &str, cluster: &FakeCluster) -> PolicyOutcome {
@@ -401,12 +392,12 @@ mod tests {
 
     #[test]
     fn other_actions_warn_and_annotate() {
-        let checked = check(WRONG, r#""validationActions":["Warn","Audit"]"#, &cluster());
-        assert!(checked.denied.is_none());
+        let outcome = check(WRONG, r#""validationActions":["Warn","Audit"]"#, &cluster());
+        assert!(outcome.denied.is_none());
         let warning = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': too many";
-        assert_eq!(checked.warnings, [warning]);
+        assert_eq!(outcome.warnings, [warning]);
         let described = r#"[{"message":"too many","policy":"p","binding":"b","expressionIndex":0,"validationActions":["Warn","Audit"]}]"#;
-        assert_eq!(checked.annotations, [(FAILURE_ANNOTATION.to_owned(), described.to_owned())]);
+        assert_eq!(outcome.annotations, [(FAILURE_ANNOTATION.to_owned(), described.to_owned())]);
     }
 
     #[test]
@@ -416,7 +407,7 @@ mod tests {
             r#""matchConstraints":{{"resourceRules":[{everything}]}},"validations":[{{"expression":"false"}}]"#
         );
         let binding = object("b", r#""policyName":"p","validationActions":["Deny"]"#);
-        let (policies, one) = (Policies::new(&[object("p", &policy)], &[binding]), json("{}"));
+        let (policies, one) = (Policies::default().rebuild(&[object("p", &policy)], &[binding]), json("{}"));
         let mut request = attributes(&one);
         let mut denies = |group: &str, plural: &str| {
             request.resource = crate::Resource { group: group.into(), version: "v1".into(), plural: plural.into() };
@@ -430,7 +421,7 @@ mod tests {
     fn a_policy_without_a_binding_does_nothing() {
         let policy = object("p", &format!("{PODS},{WRONG}"));
         let other = object("b", r#""policyName":"q","validationActions":["Deny"]"#);
-        assert!(Policies::new(&[policy], &[other]).is_empty());
+        assert!(Policies::default().rebuild(&[policy], &[other]).is_empty());
     }
 
     #[test]

@@ -85,19 +85,19 @@ impl Policy {
         let text = |of: &Value, field: &str| of.str_at(&[field]).to_owned();
         let metadata = |field: &str| policy.str_at(&["metadata", field]).to_owned();
         let params = spec.get("paramKind").filter(|kind| !kind.is_null()).map(parse_param_kind);
-        let plain = Environment::new(params.is_some());
-        let mut environment = plain.clone().with_variables();
+        let base = Environment::new(params.is_some());
+        let mut environment = base.clone().with_variables();
         let mut variables = Variables::default();
         for variable in list("variables") {
             variables.add(variable.str_at(&["name"]), variable.str_at(&["expression"]), &mut environment);
         }
-        let unasked = environment.without_authorizer();
+        let message_environment = environment.without_authorizer();
         let validation = |one: &Value| Validation {
             expression: CompiledExpression::new(one.str_at(&["expression"]), &environment, &[Type::Bool]),
             message: text(one, "message"),
             message_expression: Some(one.str_at(&["messageExpression"]))
                 .filter(|source| !source.is_empty())
-                .map(|source| CompiledExpression::new(source, &unasked, &[Type::Str])),
+                .map(|source| CompiledExpression::new(source, &message_environment, &[Type::Str])),
             reason: status_reason(one.str_at(&["reason"])),
         };
         let annotation = |one: &Value| {
@@ -111,7 +111,7 @@ impl Policy {
             resource_version: metadata("resourceVersion"),
             matching: Matcher::from_policy(spec.get("matchConstraints").unwrap_or(&Value::Null)),
             ignores_errors: spec.str_at(&["failurePolicy"]) == "Ignore",
-            conditions: Conditions::compile_with(spec.get("matchConditions").unwrap_or(&Value::Null), &plain),
+            conditions: Conditions::compile_with(spec.get("matchConditions").unwrap_or(&Value::Null), &base),
             validations: list("validations").map(validation).collect(),
             annotations: list("auditAnnotations").map(annotation).collect(),
             params,
@@ -129,18 +129,19 @@ impl Policy {
     pub fn check(
         &self,
         request: &Attributes<'_>,
-        seen: &RequestVariables<'_>,
+        variables: &RequestVariables<'_>,
         namespace: &Value,
         params: &Value,
         cluster: &dyn Cluster,
     ) -> Findings {
-        match self.conditions.matches_with_params(request, seen, params, cluster) {
+        match self.conditions.matches_with_params(request, variables, params, cluster) {
             Err(why) => return self.error_findings(why),
             Ok(false) => return Findings::default(),
             Ok(true) => {}
         }
-        let ask = |question: &Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.inputs(namespace, params, true), &self.variables, COST_BUDGET, &ask);
+        let authorizer = |access: &Access, verb: &str| authorize(request, cluster, access, verb);
+        let mut activation =
+            Activation::new(&variables.inputs(namespace, params, true), &self.variables, COST_BUDGET, &authorizer);
         let mut results = Vec::with_capacity(self.validations.len());
         for validation in &self.validations {
             match activation.evaluate_and_charge(&validation.expression) {
@@ -149,16 +150,16 @@ impl Policy {
             }
         }
         // Messages and annotations cannot use the authorizer.
-        let given = seen.inputs(namespace, params, false);
+        let given = variables.inputs(namespace, params, false);
         let budget = activation.remaining_budget();
         let messages = if results.iter().all(|result| *result == Ok(true)) && self.messages_cost_max() <= budget {
             Ok(Vec::new())
         } else {
-            self.eval_messages(&mut Activation::new(&given, &self.variables, budget, &ask))
+            self.eval_messages(&mut Activation::new(&given, &self.variables, budget, &authorizer))
         };
         let mut findings = Findings::default();
         for (index, (result, validation)) in results.into_iter().zip(&self.validations).enumerate() {
-            let (message, reason, wrong) = match (result, &messages) {
+            let (message, reason, is_error) = match (result, &messages) {
                 (Err(why), _) => (why, "Invalid", true),
                 (Ok(_), Err(why)) => (why.clone(), "Invalid", true),
                 (Ok(true), _) => continue,
@@ -166,14 +167,14 @@ impl Policy {
                     (validation.message_or_default(messages.get(index).cloned().flatten()), validation.reason, false)
                 }
             };
-            if !wrong || !self.ignores_errors {
+            if !is_error || !self.ignores_errors {
                 findings.failures.push(Failure { index, message, reason });
             }
         }
         if self.annotations.is_empty() {
             return findings;
         }
-        let mut activation = Activation::new(&given, &self.variables, COST_BUDGET, &ask);
+        let mut activation = Activation::new(&given, &self.variables, COST_BUDGET, &authorizer);
         for (key, value) in &self.annotations {
             match activation.evaluate_and_charge(value) {
                 Err(exhausted) => return self.error_findings(exhausted),
@@ -230,8 +231,8 @@ mod tests {
         let pod = json(r#"{"metadata":{"name":"a","labels":{"app":"web"}},"spec":{"replicas":3}}"#);
         let (request, cluster) = (attributes(&pod), FakeCluster::default());
         let wanted = MatchedVersion { resource: request.resource.clone(), kind: request.kind.clone() };
-        let seen = RequestVariables::new(&request, &wanted, &request.resource, &cluster);
-        policy.check(&request, &seen, &NULL, &NULL, &cluster)
+        let variables = RequestVariables::new(&request, &wanted, &request.resource, &cluster);
+        policy.check(&request, &variables, &NULL, &NULL, &cluster)
     }
 
     fn failure_message(spec: &str) -> Vec<String> {
@@ -240,19 +241,19 @@ mod tests {
 
     #[test]
     fn a_failed_validation_has_a_message() {
-        let wrong = r#""expression":" object.spec.replicas < 3 ""#;
+        let failing = r#""expression":" object.spec.replicas < 3 ""#;
         assert_eq!(
-            failure_message(&format!(r#"{{"validations":[{{{wrong}}}]}}"#)),
+            failure_message(&format!(r#"{{"validations":[{{{failing}}}]}}"#)),
             ["failed expression: object.spec.replicas < 3"]
         );
         assert_eq!(
-            failure_message(&format!(r#"{{"validations":[{{{wrong},"message":" too many "}}]}}"#)),
+            failure_message(&format!(r#"{{"validations":[{{{failing},"message":" too many "}}]}}"#)),
             ["too many"]
         );
         let computed = r#""message":"m","messageExpression":"'has ' + string(object.spec.replicas)""#;
-        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{wrong},{computed}}}]}}"#)), ["has 3"]);
+        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{failing},{computed}}}]}}"#)), ["has 3"]);
         let useless = r#""message":"m","messageExpression":"object.nope.nope + ''""#;
-        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{wrong},{useless}}}]}}"#)), ["m"]);
+        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{failing},{useless}}}]}}"#)), ["m"]);
         assert!(failure_message(r#"{"validations":[{"expression":"object.spec.replicas == 3"}]}"#).is_empty());
     }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use knarr_base::User;
 use knarr_cel::activation::Inputs;
-use knarr_cel::{Access as Question, Decision};
+use knarr_cel::{Access as CelAccess, Decision};
 use knarr_value::selector::FieldSelector;
 use knarr_value::{Map, Str, Value, value};
 
@@ -34,29 +34,29 @@ pub struct RequestVariables<'a> {
     old: Cow<'a, Value>,
     request: Value,
     /// The attributes of `authorizer.requestResource`.
-    resource: Question,
+    resource: CelAccess,
 }
 
 impl<'a> RequestVariables<'a> {
     /// Builds the variables, with the objects converted to `wanted`. `resource` becomes `request.resource`.
     pub fn new(request: &Attributes<'a>, wanted: &MatchedVersion, resource: &Resource, cluster: &dyn Cluster) -> Self {
         let same = wanted.kind == request.kind;
-        let seen = |object: Option<&'a Value>| match object {
+        let convert = |object: Option<&'a Value>| match object {
             None => Cow::Borrowed(&NULL),
             Some(object) if same => Cow::Borrowed(object),
             Some(object) => Cow::Owned(cluster.convert(object, &wanted.kind)),
         };
         Self {
-            object: seen(request.object),
-            old: seen(request.old),
+            object: convert(request.object),
+            old: convert(request.old),
             request: request_value(request, &wanted.kind, resource),
-            resource: Question {
+            resource: CelAccess {
                 group: request.resource.group.to_string(),
                 resource: request.resource.plural.to_string(),
                 subresource: request.subresource.to_owned(),
                 namespace: request.namespace.to_owned(),
                 name: request.name.to_owned(),
-                ..Question::default()
+                ..CelAccess::default()
             },
         }
     }
@@ -76,75 +76,65 @@ impl<'a> RequestVariables<'a> {
 
 /// An AdmissionRequest without the objects.
 fn request_value(request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> Value {
-    let named = |kind: &Kind| value!({"group": &kind.group, "version": &kind.version, "kind": &kind.kind});
-    let of = |of: &Resource| value!({"group": &of.group, "version": &of.version, "resource": &of.plural});
+    let mut fields = request_fields("", request, kind, resource);
+    fields.insert("dryRun", request.dry_run);
+    fields.insert("options", request.options.clone());
+    Value::Map(fields)
+}
+
+/// Returns the fields of an AdmissionRequest from `uid` to `userInfo`. Empty fields are omitted, except for `uid`.
+pub fn request_fields(uid: &str, request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> Map {
+    let kind_value = |of: &Kind| value!({"group": &of.group, "version": &of.version, "kind": &of.kind});
+    let resource_value = |of: &Resource| value!({"group": &of.group, "version": &of.version, "resource": &of.plural});
     let texts = |list: &[String]| list.iter().collect::<Value>();
     let user = request.user;
     let extra: Map = user.extra.iter().map(|(key, values)| (Str::from(key.as_str()), texts(values))).collect();
-    let mut info = value!({
-        "username": (user.name.as_str()),
-        "uid": (user.uid.as_str()),
-        "groups": (texts(&user.groups)),
-        "extra": extra,
-    });
-    let mut described = value!({
-        "uid": "",
-        "kind": (named(kind)),
-        "resource": (of(resource)),
-        "subResource": (request.subresource),
-        "requestKind": (named(&request.kind)),
-        "requestResource": (of(&request.resource)),
-        "requestSubResource": (request.subresource),
-        "name": (request.name),
-        "namespace": (request.namespace),
-        "operation": (request.operation.as_str()),
-    });
-    // Omit empty fields, except the request's uid, which is always empty for CEL.
-    for (fields, kept) in [(&mut info, ""), (&mut described, "uid")] {
-        fields.make_map().retain(|name, field| name == kept || !field.is_empty());
-    }
-    described.set_path(&["userInfo"], info);
-    described.set_path(&["dryRun"], request.dry_run);
-    described.set_path(&["options"], request.options.clone());
-    described
+    let mut info = value!({"username": &user.name, "uid": &user.uid, "groups": (texts(&user.groups)), "extra": extra});
+    info.make_map().retain(|_, field| !field.is_empty());
+    let mut fields = Map::from_iter([
+        ("uid", uid.into()),
+        ("kind", kind_value(kind)),
+        ("resource", resource_value(resource)),
+        ("subResource", request.subresource.into()),
+        ("requestKind", kind_value(&request.kind)),
+        ("requestResource", resource_value(&request.resource)),
+        ("requestSubResource", request.subresource.into()),
+        ("name", request.name.into()),
+        ("namespace", request.namespace.into()),
+        ("operation", request.operation.as_str().into()),
+    ]);
+    fields.retain(|name, field| name == "uid" || !field.is_empty());
+    fields.insert("userInfo", info);
+    fields
 }
 
 /// `namespaceObject`, from the stored Namespace.
 pub fn namespace_object(stored: &Value) -> Value {
-    let mut seen = Map::new();
-    for (name, field) in stored.as_map().into_iter().flatten() {
-        match (name.as_str(), field) {
-            ("metadata", Value::Map(metadata)) => {
-                let mut metadata = metadata.clone();
-                metadata.retain(|name, _| METADATA.contains(&name));
-                seen.insert("metadata", metadata);
-            }
-            ("spec" | "status", _) => {
-                seen.insert(name.clone(), field.clone());
-            }
-            _ => {}
-        }
+    let mut object = stored.as_map().cloned().unwrap_or_default();
+    object.retain(|name, _| matches!(name, "metadata" | "spec" | "status"));
+    if let Some(Value::Map(metadata)) = object.get_mut("metadata") {
+        metadata.retain(|name, _| METADATA.contains(&name));
     }
-    Value::Map(seen)
+    Value::Map(object)
 }
 
 /// Runs an authorization check for an expression.
-pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, question: &Question, verb: &str) -> Decision {
-    let account = question.account.as_ref().map(|(namespace, name)| User {
+pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, check: &CelAccess, verb: &str) -> Decision {
+    let account = check.account.as_ref().map(|(namespace, name)| User {
         name: format!("system:serviceaccount:{namespace}:{name}"),
         groups: vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")],
         ..User::default()
     });
     // An invalid selector is ignored.
-    let fields = FieldSelector::parse(&question.field_selector).ok();
+    let fields = FieldSelector::parse(&check.field_selector).ok();
     let access = Access {
         verb,
-        path: &question.path,
-        group: &question.group,
-        resource: &question.resource,
-        subresource: &question.subresource,
-        namespace: &question.namespace,
-        name: &question.name,
+        path: &check.path,
+        group: &check.group,
+        resource: &check.resource,
+        subresource: &check.subresource,
+        namespace: &check.namespace,
+        name: &check.name,
         node_name: fields.as_ref().and_then(|fields| fields.required_value("spec.nodeName")),
     };
     let verdict = cluster.authorize(account.as_ref().unwrap_or(request.user), &access);
@@ -184,7 +174,7 @@ mod tests {
         let stored = json(
             r#"{"kind":"Namespace","metadata":{"name":"a","managedFields":[],"labels":{"b":"c"}},"status":{"phase":"Active"}}"#,
         );
-        let seen = json(r#"{"metadata":{"name":"a","labels":{"b":"c"}},"status":{"phase":"Active"}}"#);
-        assert_eq!(namespace_object(&stored), seen);
+        let expected = json(r#"{"metadata":{"name":"a","labels":{"b":"c"}},"status":{"phase":"Active"}}"#);
+        assert_eq!(namespace_object(&stored), expected);
     }
 }

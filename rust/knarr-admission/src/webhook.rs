@@ -8,11 +8,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use knarr_schema::admission::{Denial, not_found};
-use knarr_value::{Map, Str, Value, json, quote, value};
+use knarr_value::{Value, json, quote, value};
 
-use crate::attributes::{Attributes, Cluster, Kind, Resource};
+use crate::attributes::{Attributes, Cluster};
 use crate::conditions::Conditions;
 use crate::matching::{MatchError, MatchedVersion, Matcher};
+use crate::variables::request_fields;
 
 /// The address of a webhook and the CAs that verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,7 +127,7 @@ impl Webhook {
         request: &Attributes<'_>,
         cluster: &dyn Cluster,
     ) -> Result<Option<MatchedVersion>, Rejection> {
-        let found = self.matching.matches(request, cluster).map_err(|unclear| match unclear {
+        let found = self.matching.matches(request, cluster).map_err(|error| match error {
             MatchError::NoNamespace(name) => Rejection::NoNamespace(Box::new(not_found("namespaces", &name))),
             MatchError::Selector(why) => Rejection::Internal(why),
         })?;
@@ -144,28 +145,15 @@ impl Webhook {
 
     /// The AdmissionReview to send. The request's objects are already in the version `found`.
     pub fn build_review(&self, uid: &str, request: &Attributes<'_>, found: &MatchedVersion) -> Vec<u8> {
-        let resource = |of: &Resource| value!({ "group": &of.group, "version": &of.version, "resource": &of.plural });
-        let kind = |of: &Kind| value!({ "group": &of.group, "version": &of.version, "kind": &of.kind });
-        let mut asked = Map::new();
-        asked.insert("uid", uid);
-        asked.insert("kind", kind(&found.kind));
-        asked.insert("resource", resource(&found.resource));
-        insert_text(&mut asked, "subResource", request.subresource);
-        asked.insert("requestKind", kind(&request.kind));
-        asked.insert("requestResource", resource(&request.resource));
-        insert_text(&mut asked, "requestSubResource", request.subresource);
-        insert_text(&mut asked, "name", request.name);
-        insert_text(&mut asked, "namespace", request.namespace);
-        asked.insert("operation", request.operation.as_str());
-        asked.insert("userInfo", user_info(request));
-        asked.insert("object", request.object.cloned().unwrap_or_default());
-        asked.insert("oldObject", request.old.cloned().unwrap_or_default());
-        asked.insert("dryRun", request.dry_run);
-        asked.insert("options", request.options.clone());
+        let mut fields = request_fields(uid, request, &found.kind, &found.resource);
+        fields.insert("object", request.object.cloned().unwrap_or_default());
+        fields.insert("oldObject", request.old.cloned().unwrap_or_default());
+        fields.insert("dryRun", request.dry_run);
+        fields.insert("options", request.options.clone());
         json::to_vec(&value!({
             "kind": "AdmissionReview",
             "apiVersion": (format!("admission.k8s.io/{}", self.version)),
-            "request": (Value::Map(asked)),
+            "request": (Value::Map(fields)),
         }))
     }
 
@@ -274,28 +262,6 @@ fn check_patch(mutating: bool, patch: Option<&[u8]>, kind: Option<&str>) -> Resu
     }
 }
 
-fn insert_text(map: &mut Map, name: &'static str, text: &str) {
-    if !text.is_empty() {
-        map.insert(name, text);
-    }
-}
-
-fn user_info(request: &Attributes<'_>) -> Value {
-    let user = request.user;
-    let texts = |list: &[String]| Value::List(list.iter().map(|one| one.as_str().into()).collect());
-    let mut info = Map::new();
-    insert_text(&mut info, "username", &user.name);
-    insert_text(&mut info, "uid", &user.uid);
-    if !user.groups.is_empty() {
-        info.insert("groups", texts(&user.groups));
-    }
-    if !user.extra.is_empty() {
-        let extra = user.extra.iter().map(|(key, values)| (Str::from(key.as_str()), texts(values)));
-        info.insert("extra", Value::Map(extra.collect()));
-    }
-    Value::Map(info)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -321,13 +287,13 @@ mod tests {
         let found = webhook.match_request(&request, &FakeCluster::default()).expect("clear").expect("it is asked");
         let review = parsed(std::str::from_utf8(&webhook.build_review("1", &request, &found)).expect("text"));
         assert_eq!(review.str_at(&["apiVersion"]), "admission.k8s.io/v1");
-        let asked = review.get("request").expect("a request");
-        assert_eq!(asked.get("object"), Some(&pod));
-        assert_eq!(asked.get("oldObject"), Some(&Value::Null));
-        assert_eq!(asked.str_at(&["resource", "resource"]), "pods");
-        assert_eq!(asked.str_at(&["operation"]), "CREATE");
-        assert_eq!(asked.str_at(&["userInfo", "username"]), "anna");
-        assert_eq!(asked.get("subResource"), None);
+        let fields = review.get("request").expect("a request");
+        assert_eq!(fields.get("object"), Some(&pod));
+        assert_eq!(fields.get("oldObject"), Some(&Value::Null));
+        assert_eq!(fields.str_at(&["resource", "resource"]), "pods");
+        assert_eq!(fields.str_at(&["operation"]), "CREATE");
+        assert_eq!(fields.str_at(&["userInfo", "username"]), "anna");
+        assert_eq!(fields.get("subResource"), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Decides whether a request is allowed: always for `system:masters`, then by the node authorizer, then by RBAC.
 
-use std::hash::{BuildHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::FixedState;
@@ -30,24 +30,15 @@ pub enum Decision {
 }
 
 /// Why a user may not write a role or binding.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EscalationError {
     /// It would grant permissions that the user does not have. Holds the message.
+    #[error("{0}")]
     Forbidden(String),
     /// The binding refers to the named role, which does not exist.
+    #[error("role {0:?} not found")]
     RoleNotFound(String),
 }
-
-impl std::fmt::Display for EscalationError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Forbidden(message) => f.write_str(message),
-            Self::RoleNotFound(name) => write!(f, "role {name:?} not found"),
-        }
-    }
-}
-
-impl std::error::Error for EscalationError {}
 
 /// The permissions of the users that are named by one set of bindings, by scope.
 #[derive(Default)]
@@ -248,10 +239,7 @@ impl Authorizer {
 
     /// The user's permissions, from the cache or compiled now.
     fn permissions_of(&self, user: &User) -> Arc<Permissions> {
-        let mut hasher = self.hash.build_hasher();
-        user.name.hash(&mut hasher);
-        user.groups.hash(&mut hasher);
-        let key = hasher.finish();
+        let key = self.hash.hash_one((&user.name, &user.groups));
         if let Some(cached) = self.state.read().users.get(&key)
             && cached.name == user.name
             && cached.groups == user.groups

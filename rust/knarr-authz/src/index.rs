@@ -72,7 +72,7 @@ pub(crate) struct Index {
 /// The keys under which a binding's subjects are indexed.
 fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
     let listed = binding.get("subjects").and_then(Value::as_list).unwrap_or_default();
-    let word = |subject: &Value| {
+    let subject_key = |subject: &Value| {
         let name = subject.str_at(&["name"]);
         match subject.str_at(&["kind"]) {
             "User" => Some(format!("u:{name}")),
@@ -86,7 +86,7 @@ fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
             _ => None,
         }
     };
-    listed.iter().filter_map(word).collect()
+    listed.iter().filter_map(subject_key).collect()
 }
 
 /// Formats the explanation of a decision. `subject` is a key from [`subject_keys`].
@@ -148,16 +148,17 @@ impl Index {
     /// The bindings that name the user or one of its groups, sorted and without duplicates. Equal sets grant the same
     /// permissions.
     pub(crate) fn bindings_of(&self, user: &User) -> Vec<Key> {
-        let words = user.groups.iter().map(|group| format!("g:{group}"));
-        let words = std::iter::once(format!("u:{}", user.name)).chain(words);
-        let keys: BTreeSet<&Key> = words.filter_map(|word| self.by_subject.get(&word)).flatten().collect();
+        let subjects = user.groups.iter().map(|group| format!("g:{group}"));
+        let subjects = std::iter::once(format!("u:{}", user.name)).chain(subjects);
+        let keys: BTreeSet<&Key> =
+            subjects.filter_map(|subject_key| self.by_subject.get(&subject_key)).flatten().collect();
         keys.into_iter().cloned().collect()
     }
 
     /// Explains which binding, role and subject match this user, with Kubernetes' text.
     pub(crate) fn allow_reason(&self, key: &Key, user: &User) -> Option<&str> {
         let binding = self.bindings.get(key)?;
-        let is_user = |word: &String| match word.split_at_checked(2) {
+        let is_user = |subject_key: &String| match subject_key.split_at_checked(2) {
             Some(("u:", name)) => name == user.name,
             Some((_, group)) => user.groups.iter().any(|known| known == group),
             None => false,

@@ -77,20 +77,20 @@ struct GraphState {
     /// Interned reference sets, shared between nodes.
     shared: HashSet<References, FixedState>,
     /// The sequence number of the latest load of any node's pods.
-    readings: u64,
+    load_count: u64,
 }
 
 enum CacheEntry {
     /// A load with this sequence number is in progress. Its result is discarded if the pods change meanwhile.
-    Reading(u64),
+    Loading(u64),
     /// The distinct reference sets of the node's pods.
-    Read(Vec<References>),
+    Loaded(Vec<References>),
 }
 
 impl Graph {
     pub(crate) fn invalidate(&self, node: &str) {
         let mut known = self.0.write();
-        let Some(CacheEntry::Read(sets)) = known.nodes.remove(node) else { return };
+        let Some(CacheEntry::Loaded(sets)) = known.nodes.remove(node) else { return };
         for set in sets {
             // If only `shared` and this function hold it, no other node uses this set.
             if Arc::strong_count(&set) == 2 {
@@ -101,24 +101,24 @@ impl Graph {
 
     fn refers_to(&self, objects: &dyn Objects, node: &str, kind: ReferenceKind, namespace: &str, name: &str) -> bool {
         let same = |known: &Reference| known.kind == kind && known.name == name && known.namespace == namespace;
-        if let Some(CacheEntry::Read(sets)) = self.0.read().nodes.get(node) {
+        if let Some(CacheEntry::Loaded(sets)) = self.0.read().nodes.get(node) {
             return sets.iter().any(|set| set.iter().any(same));
         }
-        let reading = {
+        let load = {
             let mut known = self.0.write();
-            known.readings += 1;
-            let reading = known.readings;
-            known.nodes.insert(node.to_owned(), CacheEntry::Reading(reading));
-            reading
+            known.load_count += 1;
+            let load = known.load_count;
+            known.nodes.insert(node.to_owned(), CacheEntry::Loading(load));
+            load
         };
         let mut sets: Vec<Vec<Reference>> = objects.pods_of_node(node).iter().map(references_of_pod).collect();
         sets.sort_unstable();
         sets.dedup();
         let found = sets.iter().any(|set| set.iter().any(same));
         let mut known = self.0.write();
-        if matches!(known.nodes.get(node), Some(CacheEntry::Reading(last)) if *last == reading) {
+        if matches!(known.nodes.get(node), Some(CacheEntry::Loading(last)) if *last == load) {
             let sets = sets.into_iter().map(|set| known.intern(set)).collect();
-            known.nodes.insert(node.to_owned(), CacheEntry::Read(sets));
+            known.nodes.insert(node.to_owned(), CacheEntry::Loaded(sets));
         }
         found
     }
@@ -157,12 +157,12 @@ pub(crate) fn authorize(
     };
     let verb = attributes.verb;
     let allow_if = |allowed: bool, reason: &str| if allowed { Ok(()) } else { Err(reason.to_owned()) };
-    let unrelated = || format!("no relationship found between node '{node}' and this object");
+    let allow_if_related = |is_related: bool| {
+        if is_related { Ok(()) } else { Err(format!("no relationship found between node '{node}' and this object")) }
+    };
     let related = |kind: ReferenceKind| {
-        if name.is_empty() {
-            return Err("No Object name found".to_owned());
-        }
-        if graph.refers_to(objects, node, kind, namespace, name) { Ok(()) } else { Err(unrelated()) }
+        allow_if(!name.is_empty(), "No Object name found")?;
+        allow_if_related(graph.refers_to(objects, node, kind, namespace, name))
     };
     let read = |kind: ReferenceKind| match verb {
         "get" | "list" | "watch" if !subresource.is_empty() => Err("cannot read subresource".to_owned()),
@@ -173,23 +173,15 @@ pub(crate) fn authorize(
         _ => Err("can only read resources of this type".to_owned()),
     };
     let own_pod = || {
-        if !name.is_empty() && objects.node_of_pod(namespace, name).is_some_and(|bound| bound == node) {
-            Ok(())
-        } else {
-            Err(unrelated())
-        }
+        allow_if_related(!name.is_empty() && objects.node_of_pod(namespace, name).is_some_and(|bound| bound == node))
     };
-    let own_object = || {
-        if objects.node_of_object(group, resource, name).is_some_and(|owner| owner == node) {
-            Ok(())
-        } else {
-            Err(unrelated())
-        }
-    };
+    let own_object =
+        || allow_if_related(objects.node_of_object(group, resource, name).is_some_and(|owner| owner == node));
     let only_get = || {
         allow_if(verb == "get", "can only get individual resources of this type")?;
         allow_if(subresource.is_empty(), "cannot get subresource")
     };
+    let is_single_object_verb = matches!(verb, "get" | "create" | "update" | "patch" | "delete");
     match (group, resource) {
         ("storage.k8s.io", "volumeattachments") => only_get().and_then(|()| own_object()),
         ("resource.k8s.io", "resourceclaims") => only_get().and_then(|()| related(ReferenceKind::ResourceClaim)),
@@ -220,7 +212,7 @@ pub(crate) fn authorize(
                 let used = |(namespace, claim): (String, String)| {
                     graph.refers_to(objects, node, ReferenceKind::Claim, &namespace, &claim)
                 };
-                if claim.is_some_and(used) { Ok(()) } else { Err(unrelated()) }
+                allow_if_related(claim.is_some_and(used))
             }
             ("", _) => Err("can only get individual resources of this type".to_owned()),
             _ => Err("cannot get subresource".to_owned()),
@@ -232,9 +224,7 @@ pub(crate) fn authorize(
             _ => Err("can only create tokens for individual service accounts".to_owned()),
         },
         ("coordination.k8s.io", "leases") => {
-            if !matches!(verb, "get" | "create" | "update" | "patch" | "delete") {
-                return Err("can only get, create, update, patch, or delete a node lease".to_owned());
-            }
+            allow_if(is_single_object_verb, "can only get, create, update, patch, or delete a node lease")?;
             if namespace != NODE_LEASES {
                 return Err(format!("can only access leases in the {NODE_LEASES:?} system namespace"));
             }
@@ -244,12 +234,8 @@ pub(crate) fn authorize(
             )
         }
         ("storage.k8s.io", "csinodes") => {
-            if !matches!(verb, "get" | "create" | "update" | "patch" | "delete") {
-                return Err("can only get, create, update, patch, or delete a CSINode".to_owned());
-            }
-            if !subresource.is_empty() {
-                return Err("cannot authorize CSINode subresources".to_owned());
-            }
+            allow_if(is_single_object_verb, "can only get, create, update, patch, or delete a CSINode")?;
+            allow_if(subresource.is_empty(), "cannot authorize CSINode subresources")?;
             allow_if(
                 verb == "create" || name == node,
                 "can only access CSINode with the same name as the requesting node",

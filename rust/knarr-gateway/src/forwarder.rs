@@ -55,17 +55,17 @@ impl Default for Timeouts {
     }
 }
 
-/// The current target. `turn` counts the changes.
+/// The current target. `generation` counts the changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Selection {
-    turn: u64,
+    generation: u64,
     master: Option<SocketAddr>,
 }
 
 struct Shared {
     tls: Arc<ClientConfig>,
     own: Option<SocketAddr>,
-    patience: Timeouts,
+    timeouts: Timeouts,
     masters: watch::Sender<Vec<SocketAddr>>,
     /// The masters that the cluster lists as serving. The others may have left it, and are used only after a failure.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
@@ -73,8 +73,8 @@ struct Shared {
     group: parking_lot::Mutex<Option<Group>>,
     ranks: RandomState,
     chosen: watch::Sender<Selection>,
-    /// A connection failed, so check the chosen master now.
-    doubt: Notify,
+    /// Triggers an immediate probe of the chosen master, after a connection has failed.
+    probe_requested: Notify,
 }
 
 /// The state that a master reports.
@@ -93,17 +93,17 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// `tls`: trusts the cluster's CA. `own`: the master on this host, if there is one.
-    pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, patience: Timeouts) -> Self {
+    pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, timeouts: Timeouts) -> Self {
         let shared = Shared {
             tls,
             own,
-            patience,
+            timeouts,
             masters: watch::Sender::new(own.into_iter().collect()),
             serving: parking_lot::Mutex::default(),
             group: parking_lot::Mutex::default(),
             ranks: RandomState::new(),
             chosen: watch::Sender::new(Selection::default()),
-            doubt: Notify::new(),
+            probe_requested: Notify::new(),
         };
         Self { shared: Arc::new(shared), stop: watch::Sender::new(false) }
     }
@@ -113,11 +113,7 @@ impl Forwarder {
     pub fn set_masters(&self, mut masters: Vec<SocketAddr>) {
         if !masters.is_empty() {
             masters.extend(self.shared.own.filter(|own| !masters.contains(own)));
-            self.shared.masters.send_if_modified(|known| {
-                let differs = *known != masters;
-                *known = masters;
-                differs
-            });
+            self.shared.masters.send_if_modified(|known| std::mem::replace(known, masters) != *known);
         }
     }
 
@@ -145,14 +141,14 @@ impl Forwarder {
     pub fn serve(&self, listener: std::net::TcpListener) -> std::io::Result<()> {
         let listener = TcpListener::from_std(listener)?;
         let (shared, mut stop) = (self.shared.clone(), self.stop.subscribe());
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             tokio::select! {
                 () = accept(&shared, listener) => {}
                 () = monitor_master(&shared) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
             // All connections end with the forwarder.
-            shared.chosen.send_modify(|now| *now = Selection { turn: now.turn + 1, master: None });
+            shared.chosen.send_modify(|now| *now = Selection { generation: now.generation + 1, master: None });
         });
         Ok(())
     }
@@ -165,16 +161,16 @@ impl Drop for Forwarder {
 }
 
 async fn accept(shared: &Arc<Shared>, listener: TcpListener) {
-    let places = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok((client, _)) = listener.accept().await else {
             sleep(Duration::from_millis(50)).await; // Too many open files; some will be closed soon.
             continue;
         };
-        let Ok(place) = places.clone().try_acquire_owned() else { continue };
+        let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let shared = shared.clone();
-        tokio::spawn(async move {
-            let _place = place;
+        crate::task::spawn(async move {
+            let _permit = permit;
             shared.forward(client).await;
         });
     }
@@ -187,11 +183,11 @@ impl Shared {
         let Some((mut server, master)) = self.dial().await else { return };
         // Ignore errors: without TCP_NODELAY the connection is only slower.
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
-        let begun = chosen.borrow_and_update().turn;
+        let begun = chosen.borrow_and_update().generation;
         tokio::select! {
             // Whichever side failed, the other one notices the closed connection.
             _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
-            _ = chosen.wait_for(|now| now.turn > begun && now.master != Some(master)) => {}
+            _ = chosen.wait_for(|now| now.generation > begun && now.master != Some(master)) => {}
         }
     }
 
@@ -199,12 +195,12 @@ impl Shared {
     async fn dial(&self) -> Option<(TcpStream, SocketAddr)> {
         let first = self.chosen.borrow().master;
         for master in first.into_iter().chain(self.other_masters(first)) {
-            if let Ok(Ok(server)) = timeout(self.patience.trial, TcpStream::connect(master)).await
+            if let Ok(Ok(server)) = timeout(self.timeouts.trial, TcpStream::connect(master)).await
                 && self.is_in_group(master, first).await
             {
                 return Some((server, master));
             }
-            self.doubt.notify_one();
+            self.probe_requested.notify_one();
         }
         None
     }
@@ -214,7 +210,7 @@ impl Shared {
     async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
         let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
         !needs_check
-            || timeout(self.patience.silence, self.probe(&mut None, master))
+            || timeout(self.timeouts.silence, self.probe(&mut None, master))
                 .await
                 .is_ok_and(|health| health != Health::Gone)
     }
@@ -258,7 +254,7 @@ impl Shared {
         let (first, last) = RETURN_SECONDS;
         let pauses = || first as f64 + (RandomState::new().hash_one(0) % ((last - first) * 100)) as f64 / 100.0;
         if better.is_empty()
-            || *due.get_or_insert_with(|| Instant::now() + self.patience.pause.mul_f64(pauses())) <= Instant::now()
+            || *due.get_or_insert_with(|| Instant::now() + self.timeouts.pause.mul_f64(pauses())) <= Instant::now()
         {
             *due = None;
             return better;
@@ -270,7 +266,7 @@ impl Shared {
         self.chosen.send_if_modified(|now| {
             let differs = now.master != master;
             if differs {
-                *now = Selection { turn: now.turn + 1, master };
+                *now = Selection { generation: now.generation + 1, master };
             }
             differs
         });
@@ -282,9 +278,9 @@ impl Shared {
         let mut asked: FuturesUnordered<_> = masters
             .into_iter()
             .enumerate()
-            .map(|(place, master)| async move {
-                sleep(self.patience.pause / 20 * place as u32).await;
-                let health = timeout(self.patience.trial, self.probe(&mut None, master)).await;
+            .map(|(index, master)| async move {
+                sleep(self.timeouts.pause / 20 * index as u32).await;
+                let health = timeout(self.timeouts.trial, self.probe(&mut None, master)).await;
                 matches!(health, Ok(Health::Ready)).then_some(master)
             })
             .collect();
@@ -297,17 +293,17 @@ impl Shared {
     }
 
     /// Requests /readyz from a master, on a connection that is kept for the next request.
-    async fn probe(&self, kept: &mut Option<Probe>, master: SocketAddr) -> Health {
-        let known = kept.take().filter(|kept| kept.master == master);
+    async fn probe(&self, connection: &mut Option<Probe>, master: SocketAddr) -> Health {
+        let known = connection.take().filter(|connection| connection.master == master);
         if let Some(mut known) = known
             && let Some(readiness) = known.check().await
         {
-            *kept = Some(known);
+            *connection = Some(known);
             return self.assess_health(readiness);
         }
         let Some(mut fresh) = Probe::dial(self.tls.clone(), master).await else { return Health::Gone };
         let health = fresh.check().await.map(|readiness| self.assess_health(readiness));
-        *kept = health.is_some().then_some(fresh);
+        *connection = health.is_some().then_some(fresh);
         health.unwrap_or(Health::Gone)
     }
 }
@@ -315,13 +311,13 @@ impl Shared {
 /// Checks the chosen master forever, and chooses another one when necessary.
 async fn monitor_master(shared: &Shared) {
     let mut masters = shared.masters.subscribe();
-    let (mut kept, mut due) = (None, None);
+    let (mut connection, mut due) = (None, None);
     loop {
         let current = shared.chosen.borrow().master;
         let listed = current.is_some_and(|master| masters.borrow_and_update().contains(&master));
         let health = match current {
             Some(master) if listed => {
-                timeout(shared.patience.silence, shared.probe(&mut kept, master)).await.unwrap_or(Health::Gone)
+                timeout(shared.timeouts.silence, shared.probe(&mut connection, master)).await.unwrap_or(Health::Gone)
             }
             _ => Health::Gone,
         };
@@ -338,10 +334,10 @@ async fn monitor_master(shared: &Shared) {
             None => {}
         }
         // Masters ignore the poll factor, because their controllers need a fast failover.
-        let factor = kept.as_ref().filter(|_| shared.own.is_none()).map_or(1, |kept| kept.factor);
+        let factor = connection.as_ref().filter(|_| shared.own.is_none()).map_or(1, |connection| connection.factor);
         tokio::select! {
-            () = sleep(shared.patience.pause * factor) => {}
-            () = shared.doubt.notified() => sleep(shared.patience.pause / 20).await,
+            () = sleep(shared.timeouts.pause * factor) => {}
+            () = shared.probe_requested.notified() => sleep(shared.timeouts.pause / 20).await,
             // The sender lives as long as the forwarder.
             _ = masters.changed() => {}
         }

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use knarr_authz::{Attributes, Authorizer, Objects};
 use knarr_base::{BoxFuture, Clock, User};
 use knarr_machinery::{Api, Machinery, Request, Response, Status};
+use knarr_metrics::write_sample;
 use knarr_store::{KeySpace, StoreError};
 use knarr_value::{FieldSelector, Value, stored};
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ use crate::wire::body::WatchMetrics;
 
 /// The configuration of a server.
 pub struct Config {
-    /// `iss` of its tokens, and the audiences that it accepts.
+    /// The `iss` claim of the server's tokens.
     pub issuer: String,
     pub audiences: Vec<String>,
     pub signer: Signer,
@@ -70,28 +71,11 @@ pub fn anonymous_paths() -> Vec<String> {
 }
 
 /// The server could not be set up.
-#[derive(Debug)]
-pub enum SetupError {
-    Store(StoreError),
-}
+#[derive(Debug, thiserror::Error)]
+#[error("reading roles and pods: {0}")]
+pub struct SetupError(#[from] StoreError);
 
-impl std::fmt::Display for SetupError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Store(error) => write!(f, "reading roles and pods: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for SetupError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Store(error) => Some(error),
-        }
-    }
-}
-
-/// The outer half of the API server. All connections share it, and its tables can change while it serves.
+/// The HTTP front end of the API server. All connections share it, and its tables can change while it serves.
 pub struct Gateway {
     pub machinery: Arc<Machinery>,
     pub authorizer: Arc<Authorizer>,
@@ -155,17 +139,17 @@ impl Gateway {
     /// Subscribes authorization to the store and reads its contents. Call this before anything is written.
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
-        AuthzFeed::start(machinery.store(), authorizer.clone()).map_err(SetupError::Store)?;
-        let flow = Flow::new(config.flow, machinery.store()).map_err(SetupError::Store)?;
+        AuthzFeed::start(machinery.store(), authorizer.clone())?;
+        let flow = Flow::new(config.flow, machinery.store())?;
         // Subscribe before the definitions, whose readers expect the aggregator to know a change already.
-        let aggregator = Aggregator::start(&**machinery.store()).map_err(SetupError::Store)?;
+        let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = Definitions::start(&**machinery.store());
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
         let login = Login::new(config.audiences.clone(), clock.clone());
         let tokens = Tokens::new(config.issuer, config.audiences, keys);
-        tokens.revocations.follow(&**machinery.store()).map_err(SetupError::Store)?;
+        tokens.revocations.follow(&**machinery.store())?;
         Ok(Arc::new(Self {
             login,
             clients: Clients::new(config.flow, authorizer.clone(), machinery.store().clone()),
@@ -190,7 +174,7 @@ impl Gateway {
             anonymous_paths: config.anonymous_paths,
             body_bytes_max: config.body_bytes_max,
             request_timeout: config.request_timeout,
-            request_ids: crate::audit::ids::RequestIds::new(),
+            request_ids: crate::audit::ids::RequestIds::default(),
         }))
     }
 
@@ -228,35 +212,25 @@ impl Gateway {
 
     /// The text of /metrics.
     pub fn metrics_text(&self) -> String {
-        use std::fmt::Write as _;
         use std::sync::atomic::Ordering::Relaxed;
         let mut out = self.metrics.render();
         self.flow.write_metrics(&mut out);
-        // Writing to a String cannot fail.
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
-        let _ = writeln!(out, "apiserver_longrunning_requests{{verb=\"WATCH\"}} {}", self.watches.open.load(Relaxed));
-        write_header(&mut out, "apiserver_watch_events_total", "counter", "Watch frames sent.");
-        let _ = writeln!(out, "apiserver_watch_events_total {}", self.watches.frames.load(Relaxed));
-        write_header(
-            &mut out,
-            "knarr_unread_answer_bytes",
-            "gauge",
-            "Bytes of large responses that clients have not read yet.",
-        );
-        let _ = writeln!(out, "knarr_unread_answer_bytes {}", self.unread.used_bytes());
-        write_header(
-            &mut out,
-            "knarr_renewals_total",
-            "counter",
-            "Updates that changed a time only, as those of Leases.",
-        );
-        let _ = writeln!(out, "knarr_renewals_total {}", self.machinery.fast_renewal_count());
+        write_sample(&mut out, "apiserver_longrunning_requests", "verb=\"WATCH\"", self.watches.open.load(Relaxed));
+        let mut write = |name, kind, help, value: u64| {
+            write_header(&mut out, name, kind, help);
+            write_sample(&mut out, name, "", value);
+        };
+        write("apiserver_watch_events_total", "counter", "Watch frames sent.", self.watches.frames.load(Relaxed));
+        let unread = self.unread.used_bytes() as u64;
+        write("knarr_unread_answer_bytes", "gauge", "Bytes of large responses that clients have not read yet.", unread);
+        let renewals = self.machinery.fast_renewal_count();
+        write("knarr_renewals_total", "counter", "Updates that changed a time only, as those of Leases.", renewals);
         out
     }
 }
 
-/// For requests within the process: authorization and flow control as for a request from outside, but without TLS and
-/// HTTP.
+/// Serves in-process requests, with the same authorization and flow control as for HTTP.
 impl Api for Gateway {
     fn call(&self, request: Request) -> BoxFuture<Response> {
         let user = request.user.clone();

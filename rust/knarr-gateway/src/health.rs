@@ -12,7 +12,7 @@ use crate::wire::reply::{self, Reply, text};
 
 /// A header of /readyz that tells a forwarder by which factor to lengthen its probe interval.
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
-/// In a response of /readyz: the master's group and its id there, as ID/RECOVERIES/FOUNDED/MEMBER.
+/// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// The largest poll factor. A node must leave a failed master well within the 40 s of its Lease.
 pub const POLL_FACTOR_MAX: u32 = 10;

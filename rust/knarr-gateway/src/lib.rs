@@ -37,6 +37,7 @@ mod review;
 mod route;
 mod serve;
 pub mod statics;
+mod task;
 mod webhooks;
 mod wire;
 

@@ -44,64 +44,35 @@ const SERIES_MAX: usize = 4_096;
 /// The labels under which a request is counted. They are not escaped, so they must be constants or validated names of
 /// served kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Labels<'a> {
-    pub verb: &'a str,
-    pub group: &'a str,
-    pub version: &'a str,
-    pub resource: &'a str,
-    pub subresource: &'a str,
-    pub scope: &'a str,
+pub struct Labels<S> {
+    pub verb: S,
+    pub group: S,
+    pub version: S,
+    pub resource: S,
+    pub subresource: S,
+    pub scope: S,
     pub code: u16,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Key {
-    verb: String,
-    group: String,
-    version: String,
-    resource: String,
-    subresource: String,
-    scope: String,
-    code: u16,
-}
+type Key = Labels<String>;
 
-impl Key {
-    fn labels(&self) -> Labels<'_> {
+impl<S> Labels<S> {
+    fn map<'a, T>(&'a self, convert: impl Fn(&'a S) -> T) -> Labels<T> {
         Labels {
-            verb: &self.verb,
-            group: &self.group,
-            version: &self.version,
-            resource: &self.resource,
-            subresource: &self.subresource,
-            scope: &self.scope,
+            verb: convert(&self.verb),
+            group: convert(&self.group),
+            version: convert(&self.version),
+            resource: convert(&self.resource),
+            subresource: convert(&self.subresource),
+            scope: convert(&self.scope),
             code: self.code,
         }
     }
 }
 
-impl std::hash::Hash for Key {
-    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        self.labels().hash(state);
-    }
-}
-
-impl Equivalent<Key> for Labels<'_> {
+impl Equivalent<Key> for Labels<&str> {
     fn equivalent(&self, key: &Key) -> bool {
-        *self == key.labels()
-    }
-}
-
-impl From<Labels<'_>> for Key {
-    fn from(labels: Labels<'_>) -> Self {
-        Self {
-            verb: labels.verb.to_owned(),
-            group: labels.group.to_owned(),
-            version: labels.version.to_owned(),
-            resource: labels.resource.to_owned(),
-            subresource: labels.subresource.to_owned(),
-            scope: labels.scope.to_owned(),
-            code: labels.code,
-        }
+        *self == key.map(String::as_str)
     }
 }
 
@@ -130,7 +101,7 @@ impl Default for Metrics {
 
 impl Metrics {
     /// Counts one finished request. For a watch, `duration` is the time until the response began.
-    pub fn record_request(&self, labels: Labels<'_>, duration: Duration, terminated: bool) {
+    pub fn record_request(&self, labels: Labels<&str>, duration: Duration, terminated: bool) {
         let record = |series: &Series| {
             series.durations.observe(duration.as_secs_f64());
             if terminated {
@@ -145,7 +116,7 @@ impl Metrics {
         let labels =
             if full { Labels { group: "", version: "", resource: "", subresource: "", ..labels } } else { labels };
         let new = || Series { durations: Histogram::new(&BUCKETS), terminated: AtomicU64::new(0) };
-        record(all.entry(labels.into()).or_insert_with(new));
+        record(all.entry(labels.map(|text| (*text).to_owned())).or_insert_with(new));
     }
 
     /// Counts a request whose client certificate is valid for this many more seconds.

@@ -15,7 +15,6 @@ use http::{Request, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
 use knarr_base::{BoxFuture, User};
 use knarr_machinery::Status;
 use tokio::net::TcpStream;
@@ -25,6 +24,7 @@ use x509_parser::time::ASN1Time;
 use crate::authn::revocation::Revocations;
 use crate::cold::{ColdReply, ColdRequest};
 use crate::conn::listen::{self, Peer, PeerCertificate};
+use crate::conn::outbound;
 use crate::conn::tls::ServerTls;
 use crate::limits::clients::host_address;
 use crate::limits::shares::Shares;
@@ -53,7 +53,6 @@ pub trait NodeHandler: Send + Sync {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<NodeReply, String>>;
 }
 
-/// A handler's answer.
 pub enum NodeReply {
     Response(ColdReply),
     /// The request is an upgrade (exec, attach, portforward): forward it to this CRI streaming URL. The stream carries
@@ -61,7 +60,6 @@ pub enum NodeReply {
     Upgrade(String, StreamReader),
 }
 
-/// A node's server.
 pub struct NodeServer {
     pub handler: Arc<dyn NodeHandler>,
     pub revocations: Arc<Revocations>,
@@ -107,7 +105,6 @@ impl NodeServer {
             Ok(Err(_)) => return reply::status(&Status::body_too_large(max)),
             Err(_) => return text(408, "the body did not arrive in time"),
         };
-        let headers = parts.headers.iter();
         let path = query::decode(parts.uri.path());
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let call = ColdRequest {
@@ -117,16 +114,14 @@ impl NodeServer {
             resource: None,
             params: Vec::new(),
             query: query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            headers: headers
-                .filter_map(|(name, value)| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned())))
-                .collect(),
+            headers: crate::cold::header_texts(&parts.headers),
             body,
         };
         let is_host = call.user.groups.iter().any(|group| group == knarr_authz::MASTERS || group == "system:nodes");
         let holder = if certified { call.user.name.clone() } else { host_address(peer.address.ip()).to_string() };
-        let turn = if is_host { None } else { Some(calls.reserve(&holder, 1).await) };
+        let reservation = if is_host { None } else { Some(calls.reserve(&holder, 1).await) };
         let response = self.handler.call(call).await;
-        drop(turn);
+        drop(reservation);
         if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Response(response) if response.code >= 400))
         {
             peer.connection.authenticate(None);
@@ -166,12 +161,7 @@ async fn forward_upgrade(
     };
     // Ignore errors: without TCP_NODELAY the connection is only slower.
     let _ = tcp.set_nodelay(true);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(tcp)).await.map_err(|error| failed(&error))?;
-    tokio::spawn(async move {
-        // Ignore the result: connection errors also surface in the upgrade or the response body.
-        let _ = connection.with_upgrades().await;
-    });
+    let mut sender = outbound::start_http1(Box::new(tcp)).await.map_err(|error| failed(&error))?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::builder().method(parts.method.clone()).uri(path);
     for (name, value) in &parts.headers {
@@ -181,13 +171,13 @@ async fn forward_upgrade(
     }
     let request = request
         .header(HOST, authority.as_str())
-        .body(http_body_util::Empty::<Bytes>::new())
+        .body(outbound::full_body(Bytes::new()))
         .map_err(|error| failed(&error))?;
     let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
     let (code, headers) = (response.status(), response.headers().clone());
     let mut answer = if code == http::StatusCode::SWITCHING_PROTOCOLS {
         let backend = hyper::upgrade::on(response).await.map_err(|error| failed(&error))?;
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             splice(client, backend).await;
             drop(session);
         });

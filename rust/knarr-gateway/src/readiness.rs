@@ -10,15 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Request;
 use http::header::HOST;
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
+use hyper::client::conn::http1::SendRequest;
 use knarr_base::BorrowedFuture;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::conn::outbound::{self, Outgoing, full_body};
 use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
 
 /// A group of masters.
@@ -74,7 +74,7 @@ pub fn probe_all<'a>(
 /// A reusable connection for readiness probes.
 pub(crate) struct Probe {
     pub master: SocketAddr,
-    sender: SendRequest<Empty<Bytes>>,
+    sender: SendRequest<Outgoing>,
     /// The factor by which the master wants the probe interval lengthened.
     pub factor: u32,
 }
@@ -83,23 +83,22 @@ impl Probe {
     pub async fn dial(tls: Arc<ClientConfig>, master: SocketAddr) -> Option<Self> {
         let tcp = TcpStream::connect(master).await.ok()?;
         let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
-        // The task ends when the sender is dropped, or with an error that the next request reports.
-        tokio::spawn(async move { drop(connection.await) });
+        let sender = outbound::start_http1(Box::new(stream)).await.ok()?;
         Some(Self { master, sender, factor: 1 })
     }
 
     /// Requests /readyz. Returns None if the connection broke.
     pub async fn check(&mut self) -> Option<Readiness> {
-        let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(Empty::new()).ok()?;
+        let request =
+            Request::get("/readyz").header(HOST, self.master.to_string()).body(full_body(Bytes::new())).ok()?;
         self.sender.ready().await.ok()?;
-        let answer = self.sender.send_request(request).await.ok()?;
-        let ready = answer.status().is_success();
-        let header = |name| answer.headers().get(name)?.to_str().ok();
+        let response = self.sender.send_request(request).await.ok()?;
+        let ready = response.status().is_success();
+        let header = |name| response.headers().get(name)?.to_str().ok();
         let factor = header(POLL_FACTOR).and_then(|value| value.parse().ok());
         self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
         let member = header(GROUP).and_then(parse_member);
-        answer.into_body().collect().await.ok()?;
+        response.into_body().collect().await.ok()?;
         Some(Readiness { ready, member })
     }
 }

@@ -18,6 +18,7 @@ use http::request::Parts;
 use http::{Method, Request, Uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 use knarr_base::{BorrowedFuture, User};
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 use knarr_store::KeySpace;
@@ -80,18 +81,18 @@ impl Gateway {
         let started = Instant::now();
         let (mut parts, body) = request.into_parts();
         let body = Upload::from_incoming(body, parts.version);
-        let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
+        let upgrade = parts.extensions.remove::<OnUpgrade>();
         let uri = parts.uri.clone();
         let info = self.request_info(&parts.method, &uri);
         let audit_id = match parts.headers.get(&AUDIT_ID) {
             Some(given) if given.len() <= 64 => given.clone(),
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
-        let arrival =
+        let pending =
             PendingRequest::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
         let identified = self.identify(&peer, &parts.headers, &info).await;
         let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
-        let trail = arrival.begin_trail(sender.as_deref());
+        let trail = pending.begin_trail(sender.as_deref());
         upgrade::remove_bearer(&mut parts.headers);
         if trail.is_some() && info.path.starts_with("/apis/") {
             // An aggregated server records the request under the same id.
@@ -125,7 +126,7 @@ impl Gateway {
         info
     }
 
-    /// Runs `decide`, and repeats a refusal's check if this member's state was stale: another member may have just
+    /// Runs `decide`, and retries after a refusal if this member's state was stale: another member may have just
     /// granted the role or created the token's account.
     pub(crate) async fn recheck_if_stale<T>(&self, decide: impl Fn() -> Result<T, Status>) -> Result<T, Status> {
         let seen = self.machinery.revision();
@@ -200,8 +201,8 @@ impl Gateway {
         decided.map(|()| user)
     }
 
-    /// A request from this process itself, made as `user`. It skips TLS, HTTP and authentication. `uri`: path and
-    /// query. Returns code, content type, headers and body. Errors: 400 for an invalid URI or an endless stream.
+    /// Serves a request from this process as `user`, without TLS, HTTP and authentication. `uri` is the path and query.
+    /// Errors: 400 for an invalid URI or a watch.
     pub fn call_in_process<'a>(
         self: Arc<Self>,
         user: Arc<User>,
@@ -246,12 +247,7 @@ impl Gateway {
     }
 
     /// Applies the time limit, which includes the time in queues.
-    async fn serve_with_timeout(
-        self: &Arc<Self>,
-        call: &Call<'_>,
-        body: Upload,
-        upgrade: Option<hyper::upgrade::OnUpgrade>,
-    ) -> Reply {
+    async fn serve_with_timeout(self: &Arc<Self>, call: &Call<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
         let info = call.info;
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
@@ -277,7 +273,7 @@ impl Gateway {
         self: &Arc<Self>,
         call: &Call<'_>,
         body: Upload,
-        upgrade: Option<hyper::upgrade::OnUpgrade>,
+        upgrade: Option<OnUpgrade>,
         long_running: bool,
     ) -> Result<Reply, Status> {
         let (mut usage, mut _in_progress) = (None, None);
@@ -293,10 +289,10 @@ impl Gateway {
             }
             None => {}
         }
-        let place =
+        let permit =
             self.flow.request_seat(&call.user, &call.info.attributes(), call.mutates(), long_running).acquire().await?;
         let mut answer = self.route(call, body, upgrade).await;
-        place.add_headers(answer.headers_mut());
+        permit.add_headers(answer.headers_mut());
         stream_usage::hold_until_closed(usage, &mut answer, call.peer);
         Ok(answer)
     }
@@ -318,12 +314,7 @@ impl Gateway {
         }
     }
 
-    async fn route(
-        self: &Arc<Self>,
-        call: &Call<'_>,
-        body: Upload,
-        upgrade: Option<hyper::upgrade::OnUpgrade>,
-    ) -> Reply {
+    async fn route(self: &Arc<Self>, call: &Call<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
             // Wait for pending CRDs, because a client that has just created one expects its kind in discovery.
             self.definitions.wait_until_served().await;
@@ -342,14 +333,7 @@ impl Gateway {
         }
         if let Some(backend) = backend {
             let (peer, client) = (call.peer, call.client.as_ref());
-            let proxied = ProxyRequest {
-                parts: call.parts,
-                info: call.info,
-                path: call.info.path,
-                user: &call.user,
-                peer,
-                client,
-            };
+            let proxied = ProxyRequest { parts: call.parts, info: call.info, user: &call.user, peer, client };
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
         }
@@ -376,9 +360,9 @@ impl Gateway {
                         parts: call.parts,
                         user: &call.user,
                     };
-                    return proxy::serve_proxied(self, target, body, upgrade).await;
+                    return Box::pin(proxy::serve_proxied(self, target, body, upgrade)).await;
                 }
-                Route::WrongMethod => return reply::method_not_allowed(),
+                Route::WrongMethod => return reply::status(&Status::no_such_method()),
                 Route::NotFound => return reply::not_found(kind.compiled.custom.is_none()),
                 Route::Cold => {}
             }
@@ -405,9 +389,10 @@ impl Gateway {
         match self.cold.find(call.parts.method.as_str(), call.info) {
             Ok((handler, params)) => {
                 let reply = self.serve_cold_route(call, handler, params, body).await;
+                let reply = reply.unwrap_or_else(|status| reply::status(&status));
                 self.unread.hold(&call.user.name, call.mutates(), reply).await
             }
-            Err(true) => reply::method_not_allowed(),
+            Err(true) => reply::status(&Status::no_such_method()),
             Err(false) => {
                 let served = |found: &ResourcePath<'_>| {
                     let registry = self.machinery.registry();
@@ -456,8 +441,8 @@ impl Gateway {
             _ => None,
         };
         // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
-        let suspect = bytes > 0 && account_of(&call.client).is_some_and(Account::is_slow);
-        let response = if suspect || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
+        let is_slow = bytes > 0 && account_of(&call.client).is_some_and(Account::is_slow);
+        let response = if is_slow || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
         } else {
             Box::pin(self.machinery.handle(request)).await
@@ -512,8 +497,8 @@ impl Gateway {
             }
             Response::Watch { content_type, mut watcher, warnings, .. } => {
                 watcher.set_worker(self.offload.worker(call.user.clone()));
-                let company = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
-                let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), company)));
+                let pending_writes = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
+                let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), pending_writes)));
                 let mut reply = reply(200, HeaderValue::from_static(content_type), body);
                 reply::add_warnings(&mut reply, &warnings);
                 reply
@@ -527,20 +512,16 @@ impl Gateway {
         handler: Arc<dyn crate::cold::ColdHandler>,
         params: Vec<(String, String)>,
         body: Upload,
-    ) -> Reply {
+    ) -> Result<Reply, Status> {
         // Wait for current state before a resource's handler, which may decide based on any object. Other paths concern
         // only this server, and must work without a leader.
-        let current = if call.info.resource.is_some() { self.machinery.barrier().await.map(drop) } else { Ok(()) };
-        let body = match current {
-            Ok(()) => body.read(self.body_bytes_max).await,
-            Err(status) => Err(status),
-        };
-        let body = match body {
-            Ok(body) => body,
-            Err(status) => return reply::status(&status),
-        };
+        if call.info.resource.is_some() {
+            self.machinery.barrier().await?;
+        }
+        let body = body.read(self.body_bytes_max).await?;
         // Credentials are removed here; a handler gets the user.
-        let headers = call.parts.headers.iter().filter(|(name, _)| **name != AUTHORIZATION);
+        let mut headers = crate::cold::header_texts(&call.parts.headers);
+        headers.retain(|(name, _)| name != AUTHORIZATION.as_str());
         let request = ColdRequest {
             user: call.user.clone(),
             method: call.parts.method.as_str().to_owned(),
@@ -548,9 +529,7 @@ impl Gateway {
             resource: call.info.resource.as_ref().map(ResourcePath::to_static),
             params,
             query: call.info.query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            headers: headers
-                .filter_map(|(name, value)| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned())))
-                .collect(),
+            headers,
             body,
         };
         let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
@@ -562,12 +541,9 @@ impl Gateway {
         } else {
             handler.call(request).await
         };
-        match response {
-            Ok(response) => response.into_reply(),
-            Err(error) => {
-                tracing::error!(path = %call.info.path, %error, "cold route failed");
-                reply::status(&Status::internal("the handler of this path failed; check the server's log"))
-            }
-        }
+        response.map(crate::cold::ColdReply::into_reply).map_err(|error| {
+            tracing::error!(path = %call.info.path, %error, "cold route failed");
+            Status::internal("the handler of this path failed; check the server's log")
+        })
     }
 }

@@ -17,9 +17,9 @@ use crate::wire::reply::{Reply, reply};
 pub struct Document {
     pub content_type: HeaderValue,
     pub body: Bytes,
-    /// Without quotes; empty: no ETag.
+    /// The ETag without quotes, or empty for none.
     pub etag: String,
-    /// Its URL contains a hash: clients may cache it forever.
+    /// Whether clients may cache the document forever, because its URL contains a hash.
     pub immutable: bool,
 }
 

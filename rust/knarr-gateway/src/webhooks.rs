@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use knarr_admission::{Endpoint, Target};
@@ -27,7 +27,7 @@ const IDLE_MAX: usize = 64;
 /// Maximum response size: enough for a base64 patch that replaces all of the largest object.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-type Sender = SendRequest<Full<Bytes>>;
+type Sender = SendRequest<outbound::Outgoing>;
 
 /// Where to connect to, and the name in the certificate and in the URL.
 struct Destination {
@@ -38,7 +38,7 @@ struct Destination {
 struct Connection {
     target: Arc<Target>,
     sender: Sender,
-    since: Instant,
+    idle_since: Instant,
 }
 
 struct Shared {
@@ -104,14 +104,15 @@ fn failure_message(code: StatusCode, body: &[u8]) -> String {
 
 impl Shared {
     async fn send_review(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
-        let way = self.resolve(target)?;
+        let to = self.resolve(target)?;
         let without_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
         let after_host = without_scheme.trim_start_matches(|c| !matches!(c, '/' | '?'));
         let path = format!("/{}", after_host.strip_prefix('/').unwrap_or(after_host));
         let request = || {
-            let request = Request::builder().method(Method::POST).uri(&path).header(HOST, &way.name);
+            let request = Request::builder().method(Method::POST).uri(&path).header(HOST, &to.name);
             let json = "application/json";
-            let request = request.header(CONTENT_TYPE, json).header(ACCEPT, json).body(Full::new(body.clone()));
+            let request =
+                request.header(CONTENT_TYPE, json).header(ACCEPT, json).body(outbound::full_body(body.clone()));
             request.map_err(|error| error.to_string())
         };
         // Try the next connection after an error: the webhook may close an idle connection just as it is reused.
@@ -123,7 +124,7 @@ impl Shared {
             }
         }
         let config = tls::config_with_ca(&target.ca).map_err(|error| error.to_string())?;
-        let mut sender = outbound::connect(&way.address, &way.name, config).await?;
+        let mut sender = outbound::connect(&to.address, &to.name, config).await?;
         let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
         self.read_and_release(target, sender, response).await
     }
@@ -139,14 +140,14 @@ impl Shared {
         let body = body.map_err(|error| error.to_string())?.to_bytes();
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
-            idle.push(Connection { target: Arc::clone(target), sender, since: Instant::now() });
+            idle.push(Connection { target: Arc::clone(target), sender, idle_since: Instant::now() });
         }
         Ok((code, body))
     }
 
     fn take_idle_connection(&self, target: &Target) -> Option<Sender> {
         let mut idle = self.idle.lock();
-        idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
+        idle.retain(|connection| connection.idle_since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = idle.iter().rposition(|connection| *connection.target == *target)?;
         Some(idle.swap_remove(at).sender)
     }

@@ -15,7 +15,7 @@ impl Machinery {
 
     pub(crate) fn audit_body(&self, body: RequestBody<'_>) {
         if let Some(guard) = self.guard.get() {
-            guard.received(body);
+            guard.record_body(body);
         }
     }
 
@@ -23,8 +23,8 @@ impl Machinery {
         self.audit_body(RequestBody::Object { api_version: &entry.api_version, kind: &entry.compiled.kind, object });
     }
 
-    /// Records the call of a mutating webhook, and its patch. `place` looks like `round_0_index_0`.
-    pub(crate) fn annotate_mutation(&self, webhook: &Webhook, place: &str, mutated: bool, patch: Option<&Value>) {
+    /// Records the call of a mutating webhook, and its patch. `position` looks like `round_0_index_0`.
+    pub(crate) fn annotate_mutation(&self, webhook: &Webhook, position: &str, mutated: bool, patch: Option<&Value>) {
         if !self.is_audited() {
             return;
         }
@@ -33,7 +33,7 @@ impl Machinery {
                 value!({ "configuration": (webhook.configuration.as_str()), "webhook": (webhook.name.as_str()) });
             fields.into_iter().for_each(|(name, field)| about.set_path(&[name], field));
             (
-                format!("{prefix}.webhook.admission.k8s.io/{place}"),
+                format!("{prefix}.webhook.admission.k8s.io/{position}"),
                 String::from_utf8_lossy(&json::to_vec(&about)).into_owned(),
             )
         };
@@ -47,7 +47,7 @@ impl Machinery {
     }
 
     /// Records that a webhook failed under `failurePolicy: Ignore`. `role` is `mutation` or `validating`.
-    pub(crate) fn annotate_failed_open(&self, webhook: &Webhook, role: &str, place: &str) {
-        self.annotate(vec![(format!("failed-open.{role}.webhook.admission.k8s.io/{place}"), webhook.name.clone())]);
+    pub(crate) fn annotate_failed_open(&self, webhook: &Webhook, role: &str, position: &str) {
+        self.annotate(vec![(format!("failed-open.{role}.webhook.admission.k8s.io/{position}"), webhook.name.clone())]);
     }
 }

@@ -18,7 +18,6 @@ use crate::released_usage::ReleasedUsage;
 use crate::status::Status;
 use crate::write::allocate::key_of;
 use crate::write::commit::{ExtraOps, ReadSet};
-use crate::write::count::counter_value;
 
 /// Writes the current counter values to all objects that report them. Only the leader does this.
 pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
@@ -30,26 +29,11 @@ pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
     let registry = machinery.registry();
     for entry in registry.iter() {
         let Some(behavior) = entry.compiled.behavior().filter(|behavior| behavior.reports_counters()) else { continue };
-        for (key, record) in read_records(machinery, entry, "").unwrap_or_default() {
+        for (key, record) in machinery.read_records(entry, "").unwrap_or_default().0 {
             // Objects that changed meanwhile, or that the store refused, are tried again in a second.
             let _ = publish_object_usage(machinery, entry, behavior, (&key, &record), &reads).await;
         }
     }
-}
-
-/// The objects of a kind, in all namespaces or one.
-pub(crate) fn read_records(
-    machinery: &Machinery,
-    entry: &KindEntry,
-    namespace: &str,
-) -> Result<Vec<(Bytes, Arc<Record>)>, Status> {
-    let (from, to) = entry.range(namespace);
-    let mut found = Vec::new();
-    let visited = machinery.store.visit(KeySpace::Cluster, &from, &to, None, &mut |key, record| {
-        found.push((key.clone(), Arc::clone(record)));
-        true
-    });
-    visited.map(|_| found).map_err(|error| machinery.store_status(&error))
 }
 
 async fn publish_object_usage(
@@ -61,12 +45,13 @@ async fn publish_object_usage(
 ) -> Result<(), Status> {
     let object = machinery.parsed.get(entry, key, record)?;
     let names = behavior.counters(&object);
-    let lapsed = released_usage_of(machinery, entry, key, &object)?;
+    let released = released_usage_of(machinery, entry, key, &object)?;
     let mut missing = Vec::new();
     let mut counters = Vec::with_capacity(names.len());
     for name in names {
         match machinery.get_record(&key_of(&name))? {
-            Some(record) => counters.push(counter_value(&record).saturating_sub(lapsed.amount_for(&name)).max(0)),
+            Some(record) => counters
+                .push(knarr_store::counter_value(Some(&record)).saturating_sub(released.amount_for(&name)).max(0)),
             None => missing.push(name),
         }
     }
@@ -100,14 +85,14 @@ fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) 
 /// Returns the usage that terminating pods have released from this object's counters.
 fn released_usage_of(
     machinery: &Machinery,
-    teller: &KindEntry,
+    reporter: &KindEntry,
     key: &Bytes,
     object: &Arc<Value>,
 ) -> Result<ReleasedUsage, Status> {
     let registry = machinery.registry();
     let Some(pods) = registry.find_storage_version("", "pods") else { return Ok(ReleasedUsage::default()) };
-    let (namespace, name) = teller.split_key(key);
-    let read = Read::new(&teller.compiled.group, &teller.compiled.plural, namespace, name);
+    let (namespace, name) = reporter.split_key(key);
+    let read = Read::new(&reporter.compiled.group, &reporter.compiled.plural, namespace, name);
     machinery.released_usage(
         pods,
         &create_request(pods, namespace, &User::default()),
@@ -115,17 +100,17 @@ fn released_usage_of(
     )
 }
 
-/// Initializes counters from the existing objects. If a write changes a sum meanwhile, it initializes its counter
-/// itself, and this does nothing. The same applies if the object that shows the counters has changed or disappeared.
+/// Initializes counters from the existing objects. Does nothing if a concurrent write has initialized one of them, or if
+/// the object that reports them has changed.
 async fn initialize_counters(
     machinery: &Machinery,
-    teller: &KindEntry,
+    reporter: &KindEntry,
     (key, revision): (&Bytes, Revision),
     object: Arc<Value>,
     missing: Vec<String>,
 ) -> Result<(), Status> {
-    let (namespace, name) = teller.split_key(key);
-    let (group, plural) = (&teller.compiled.group, &teller.compiled.plural);
+    let (namespace, name) = reporter.split_key(key);
+    let (group, plural) = (&reporter.compiled.group, &reporter.compiled.plural);
     let found = [(Read::new(group, plural, namespace, name), Some(object))];
     let mut sums: BTreeMap<String, i64> = missing.into_iter().map(|name| (name, 0)).collect();
     let user = User::default();
@@ -136,7 +121,7 @@ async fn initialize_counters(
         if !reads.iter().any(|read| read.group == *group && read.resource == *plural) {
             continue;
         }
-        for (_, record) in read_records(machinery, entry, namespace)? {
+        for (_, record) in machinery.read_records(entry, namespace)?.0 {
             let value = object::decode_for_metadata(entry, &record.value, record.mod_revision)?;
             for count in entry.compiled.plugins().flat_map(|plugin| plugin.counts(&request, &value, &found)) {
                 if let Some(sum) = sums.get_mut(&count.counter) {

@@ -21,9 +21,9 @@ impl Machinery {
     pub async fn handle(&self, request: Request) -> Response {
         let (accept, pretty) = (request.accept, request.options.pretty);
         let kind = Arc::clone(&request.kind);
-        let answered = self.try_handle(request).await;
+        let result = self.try_handle(request).await;
         let mut response =
-            answered.unwrap_or_else(|status| answer::status_response(&status, accept, pretty, status.warnings.clone()));
+            result.unwrap_or_else(|status| answer::status_response(&status, accept, pretty, status.warnings.clone()));
         if !kind.compiled.deprecation.is_empty() {
             response.warn(&kind.compiled.deprecation);
         }
@@ -34,20 +34,20 @@ impl Machinery {
     pub fn try_handle(&self, request: Request) -> BorrowedFuture<'_, Result<Response, Status>> {
         Box::pin(async move {
             let seen = self.revision();
-            let mut answered = self.route(&request).await;
+            let mut result = self.route(&request).await;
             // Retry a rejected write if this member's state was stale. Accepted writes are checked by their
             // transaction, and reads catch up before they start.
-            if let Err(refused) = &answered
+            if let Err(refused) = &result
                 && request.verb.mutates()
                 && (400..500).contains(&refused.code)
             {
                 match self.is_stale_since(seen).await {
                     Ok(false) => {}
-                    Ok(true) => answered = self.route(&request).await,
-                    Err(unknown) => answered = Err(unknown),
+                    Ok(true) => result = self.route(&request).await,
+                    Err(unknown) => result = Err(unknown),
                 }
             }
-            answered
+            result
         })
     }
 
@@ -80,8 +80,8 @@ impl Machinery {
         }
     }
 
-    /// The timer for everything here. Call it once a second. It ends watches and sends bookmarks, drops unused cached
-    /// lists, deletes expired objects, and updates objects that show counters.
+    /// Runs the periodic tasks; call it once a second. Ends watches and sends bookmarks, drops unused cached lists, deletes
+    /// expired objects, and publishes counters.
     pub fn tick(self: &Arc<Self>) -> BoxFuture<()> {
         let second = self.now_seconds();
         if self.store.standing().serves {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::KeySpace;
 
@@ -21,9 +20,9 @@ pub(crate) async fn remove_expired(machinery: &Arc<Machinery>) {
     let second = machinery.now_seconds();
     let revision = machinery.store.revision(KeySpace::Cluster);
     let registry = machinery.registry();
-    let mortal =
+    let expiring =
         || registry.iter().filter(|entry| entry.compiled.lifetime_seconds > 0 && entry.compiled.storage.is_none());
-    let lifetimes: BTreeSet<u64> = mortal().map(|entry| entry.compiled.lifetime_seconds).collect();
+    let lifetimes: BTreeSet<u64> = expiring().map(|entry| entry.compiled.lifetime_seconds).collect();
     let due = machinery.ages.expired_revisions(second, revision, &lifetimes);
     // Every member records the revisions, so that a new leader knows the ages immediately; only the leader removes
     // objects.
@@ -32,7 +31,7 @@ pub(crate) async fn remove_expired(machinery: &Arc<Machinery>) {
         return;
     }
     let reads = ReadSet { term: Some(standing.term), ..ReadSet::default() };
-    for entry in mortal() {
+    for entry in expiring() {
         let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { BTreeMap::new() };
         let aged = due.get(&entry.compiled.lifetime_seconds).copied();
         if aged.is_some() || !surplus.is_empty() {
@@ -53,26 +52,14 @@ async fn remove_written_before(
     loop {
         let Ok((page, _)) = machinery.store.range(KeySpace::Cluster, &from, &to, None, PAGE_OBJECTS) else { return };
         let Some((last, _)) = page.records.last() else { return };
-        let mut next = last.to_vec();
-        next.push(0);
-        from = Bytes::from(next);
-        let more = page.more;
-        let deletions = page
-            .records
-            .into_iter()
-            .filter(|(key, record)| Some(record.mod_revision) <= due(key))
-            .map(|(key, record)| {
-                let (machinery, reads) = (Arc::clone(machinery), reads.clone());
-                let deletion: knarr_base::BoxFuture<()> = Box::pin(async move {
-                    // An object that was written meanwhile starts a new lifetime. If the store refuses, the next
-                    // attempt is in a minute.
-                    let _ = machinery.commit(&key, record.mod_revision, None, &reads, ExtraOps::default()).await;
-                });
-                deletion
-            })
+        from = [last.as_ref(), b"\0"].concat().into();
+        let expired = page.records.iter().filter(|(key, record)| Some(record.mod_revision) <= due(key));
+        let deletions = expired
+            .map(|(key, record)| Box::pin(machinery.commit(key, record.mod_revision, None, reads, ExtraOps::default())))
             .collect();
+        // Ignore failures: an object written meanwhile starts a new lifetime, and others are retried in a minute.
         crate::write::commit::join_all(deletions).await;
-        if !more {
+        if !page.more {
             return;
         }
     }

@@ -81,7 +81,7 @@ pub trait Guard: Send + Sync {
     fn is_audited(&self) -> bool;
 
     /// Adds the decoded body to the audit events.
-    fn received(&self, body: RequestBody<'_>);
+    fn record_body(&self, body: RequestBody<'_>);
 }
 
 /// A [`Hooks`] implementation that fails every call, for servers whose kinds declare no hooks.

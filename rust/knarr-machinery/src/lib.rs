@@ -2,7 +2,7 @@
 //!
 //! A write goes through these steps: decode -> default -> managedFields -> mutating admission -> hooks -> prepare ->
 //! validate -> validating admission -> one transaction, which checks that the object and everything else that was read
-//! is unchanged -> encode. A read finds the stored bytes and inserts the revision into the gap. Nothing is parsed
+//! is unchanged -> encode. A read finds the stored bytes and inserts their resourceVersion. Nothing is parsed
 //! unless another form is requested.
 //!
 //! Knows: objects, compiled kinds, the trait Store, the hub, every encoding of a response, every error message

@@ -30,6 +30,8 @@ use crate::registry::{INDEXED_FIELD, KindEntry, Registry};
 use crate::status::Status;
 use crate::terminating::TerminatingPods;
 
+type Records = Vec<(Bytes, Arc<Record>)>;
+
 /// The dependencies of a [`Machinery`].
 pub struct Parts {
     pub store: Arc<dyn Store>,
@@ -62,7 +64,7 @@ pub struct Machinery {
     pub(crate) lists: ListCache,
     pub(crate) renewals: RenewalCache,
     /// Serializes writers of the registry; readers never wait.
-    changing: Mutex<()>,
+    registry_lock: Mutex<()>,
     /// The last second of the clock in which the cluster had a leader.
     pub(crate) served: AtomicU64,
 }
@@ -91,23 +93,22 @@ impl Machinery {
             parsed: ObjectCache::default(),
             lists: ListCache::default(),
             renewals: RenewalCache::default(),
-            changing: Mutex::new(()),
+            registry_lock: Mutex::new(()),
             served: AtomicU64::new(0),
         })
     }
 
-    /// Starts to serve kinds, all in one step, while requests run, so that the versions of a kind can change together.
-    /// A kind that replaces another one (with the same group, version and plural) ends its watches, and their clients
-    /// reconnect to the new one.
+    /// Adds kinds atomically, so that the versions of a kind change together. Replacing a kind (same group, version and
+    /// plural) ends its watches, whose clients then reconnect.
     pub fn add_kinds(&self, kinds: Vec<CompiledKind>) -> Vec<Arc<KindEntry>> {
-        let _changing = self.changing.lock();
-        let mut left = self.registry();
+        let _changing = self.registry_lock.lock();
+        let mut remaining = self.registry();
         for kind in &kinds {
-            if let Some(old) = left.find(&kind.group, &kind.version, &kind.plural).cloned() {
-                left = self.unregister_kind(&left, &old);
+            if let Some(old) = remaining.find(&kind.group, &kind.version, &kind.plural).cloned() {
+                remaining = self.unregister_kind(&remaining, &old);
             }
         }
-        let mut registry = Registry::clone(&left);
+        let mut registry = Registry::clone(&remaining);
         let mut added = Vec::with_capacity(kinds.len());
         for kind in kinds {
             let entry = self.register_kind(Arc::new(kind), &registry);
@@ -121,7 +122,7 @@ impl Machinery {
     /// Stops serving a kind: its watches end, and its paths are unknown. Current requests are completed. Its stored
     /// objects remain, and are available again when the kind returns. Returns whether it was served.
     pub fn remove_kind(&self, group: &str, version: &str, plural: &str) -> bool {
-        let _changing = self.changing.lock();
+        let _changing = self.registry_lock.lock();
         let registry = self.registry();
         let Some(old) = registry.find(group, version, plural) else { return false };
         self.install_registry(Registry::clone(&self.unregister_kind(&registry, old)), std::slice::from_ref(old));
@@ -135,19 +136,19 @@ impl Machinery {
             changed.forms.set(versions.map(|entry| Arc::clone(&entry.compiled)).collect());
         }
         self.registry.store(Arc::new(registry));
-        self.configurations.invalidate(); // their kinds may be among the changed ones
+        self.configurations.invalidate(); // The kinds of webhooks and policies may have changed.
     }
 
     /// Returns the registry without `old`, and re-registers the kind's other versions with the hub.
     fn unregister_kind(&self, registry: &Registry, old: &Arc<KindEntry>) -> Arc<Registry> {
         self.hub.unregister(old.resource);
-        let mut left = registry.without_kind(old);
-        let others: Vec<_> = left.iter().filter(|other| other.prefix == old.prefix).cloned().collect();
+        let mut remaining = registry.without_kind(old);
+        let others: Vec<_> = remaining.iter().filter(|other| other.prefix == old.prefix).cloned().collect();
         for other in others {
-            let entry = self.register_kind(Arc::clone(&other.compiled), &left);
-            left = left.with_kind(entry);
+            let entry = self.register_kind(Arc::clone(&other.compiled), &remaining);
+            remaining = remaining.with_kind(entry);
         }
-        Arc::new(left)
+        Arc::new(remaining)
     }
 
     /// Registers a kind with the hub, builds its index from the stored objects, and returns its entry.
@@ -168,7 +169,7 @@ impl Machinery {
         Arc::new(KindEntry::new(compiled, resource, prefix, registry.generation(), forms.unwrap_or_default()))
     }
 
-    /// Sets the guard that has the last word on every write. Later calls are ignored. Without a guard, all writes pass.
+    /// Sets the guard that checks every validated write. Later calls are ignored. Without a guard, all writes pass.
     pub fn set_guard(&self, guard: Arc<dyn Guard>) {
         self.guard.get_or_init(|| guard);
     }
@@ -258,15 +259,18 @@ impl Machinery {
     pub fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Result<Vec<Arc<Value>>, Status> {
         let registry = self.registry.load();
         let Some(entry) = registry.find_storage_version(group, plural) else { return Ok(Vec::new()) };
+        self.read_records(entry, namespace)?.0.iter().map(|(key, record)| self.parsed.get(entry, key, record)).collect()
+    }
+
+    /// Reads the records of a kind in one namespace, or in all. Also returns the revision of the read.
+    pub(crate) fn read_records(&self, entry: &KindEntry, namespace: &str) -> Result<(Records, Revision), Status> {
         let (from, to) = entry.range(namespace);
         let mut records = Vec::new();
-        self.store
-            .visit(KeySpace::Cluster, &from, &to, None, &mut |key, record| {
-                records.push((key.clone(), Arc::clone(record)));
-                true
-            })
-            .map_err(|error| self.store_status(&error))?;
-        records.iter().map(|(key, record)| self.parsed.get(entry, key, record)).collect()
+        let visited = self.store.visit(KeySpace::Cluster, &from, &to, None, &mut |key, record| {
+            records.push((key.clone(), Arc::clone(record)));
+            true
+        });
+        Ok((records, visited.map_err(|error| self.store_status(&error))?))
     }
 
     /// The current objects of a kind that are bound to a node.
@@ -288,14 +292,14 @@ impl Machinery {
     ///
     /// Errors: 504 for a revision that does not exist yet, like kube-apiserver's cache; 503 if nobody leads.
     pub(crate) async fn wait_for_revision(&self, at_least: Option<u64>) -> Result<Revision, Status> {
-        let here = self.revision();
+        let applied = self.revision();
         let wanted = at_least.unwrap_or(0);
-        if at_least.is_some() && wanted <= here.0 {
-            return Ok(here);
+        if at_least.is_some() && wanted <= applied.0 {
+            return Ok(applied);
         }
         let current = match self.store.barrier().await {
             // Without a leader, use the local revision, so that the check below reports a 504.
-            Err(StoreError::NoLeader) if at_least.is_some() => here,
+            Err(StoreError::NoLeader) if at_least.is_some() => applied,
             reached => reached.map_err(|error| self.store_status(&error))?,
         };
         if wanted > current.0 {

@@ -78,7 +78,7 @@ impl KindEntry {
         fields
     }
 
-    /// Calls `with` with the kind's schema and its other versions.
+    /// Passes the kind's schema, which can convert to its other versions, to a closure.
     pub fn with_schema<T>(&self, with: impl FnOnce(Schema<'_>) -> T) -> T {
         self.forms.with_schema(&self.compiled, with)
     }
@@ -127,21 +127,20 @@ impl KindEntry {
 
     /// The range of all objects, or of one namespace: from, to (exclusive).
     pub fn range(&self, namespace: &str) -> (Bytes, Bytes) {
-        if self.compiled.namespaced && !namespace.is_empty() {
-            let mut to = self.key(namespace, "").to_vec();
-            let from = Bytes::copy_from_slice(&to);
-            // Replace the trailing '/' with '0', the next byte, to get the exclusive end of the range.
-            if let Some(last) = to.last_mut() {
-                *last = b'0';
-            }
-            return (from, Bytes::from(to));
-        }
-        let mut to = self.prefix.to_vec();
-        if let Some(last) = to.last_mut() {
-            *last = b'0';
-        }
-        (self.prefix.clone(), Bytes::from(to))
+        let is_one_namespace = self.compiled.namespaced && !namespace.is_empty();
+        let from = if is_one_namespace { self.key(namespace, "") } else { self.prefix.clone() };
+        let to = prefix_end(&from);
+        (from, to)
     }
+}
+
+/// Returns the exclusive end of the range of keys with this ASCII prefix.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end.into()
 }
 
 /// All served kinds, indexed by URL path and by kind.
@@ -186,28 +185,18 @@ impl Registry {
     }
 
     pub(crate) fn without_kind(&self, old: &Arc<KindEntry>) -> Self {
-        let others = |known: &HashMap<(Str, Str, Str), Arc<KindEntry>>| {
-            known
-                .iter()
-                .filter(|(_, entry)| !Arc::ptr_eq(entry, old))
-                .map(|(key, entry)| (key.clone(), entry.clone()))
-                .collect()
-        };
-        Self {
-            by_path: others(&self.by_path),
-            by_kind: others(&self.by_kind),
-            all: self.all.iter().filter(|entry| !Arc::ptr_eq(entry, old)).cloned().collect(),
-            generation: self.generation + 1,
-        }
+        let mut next = Self { generation: self.generation + 1, ..self.clone() };
+        next.by_path.retain(|_, entry| !Arc::ptr_eq(entry, old));
+        next.by_kind.retain(|_, entry| !Arc::ptr_eq(entry, old));
+        next.all.retain(|entry| !Arc::ptr_eq(entry, old));
+        next
     }
 
     pub(crate) fn with_kind(&self, entry: Arc<KindEntry>) -> Self {
         let compiled = &entry.compiled;
         let path = (compiled.group.clone(), compiled.version.clone(), compiled.plural.clone());
         let kind = (compiled.group.clone(), compiled.version.clone(), compiled.kind.clone());
-        let mut by_path = self.by_path.clone();
-        let mut by_kind = self.by_kind.clone();
-        let mut all: Vec<_> = self.all.clone();
+        let Self { mut by_path, mut by_kind, mut all, .. } = self.clone();
         match by_path.insert(path, Arc::clone(&entry)) {
             Some(before) => {
                 all.iter_mut().filter(|one| Arc::ptr_eq(one, &before)).for_each(|one| *one = Arc::clone(&entry));

@@ -36,20 +36,20 @@ impl Machinery {
         found: Found<'_>,
     ) -> Result<ReleasedUsage, Status> {
         let now = self.clock.wall();
-        let mut lapsed = ReleasedUsage::default();
+        let mut released = ReleasedUsage::default();
         for key in self.terminating.keys_in_range(entry.range(request.namespace)) {
             let Some(record) = self.get_record(&key)? else { continue };
             let pod = self.parsed.get(entry, &key, &record)?;
             let plugins = entry.compiled.plugins();
             let counts: Vec<_> = plugins.flat_map(|plugin| plugin.expired_counts(request, &pod, found, now)).collect();
             if !counts.is_empty() {
-                lapsed.pods.push((key, record.mod_revision));
+                released.pods.push((key, record.mod_revision));
             }
             for count in counts {
-                let sum = lapsed.amounts.entry(count.counter).or_default();
+                let sum = released.amounts.entry(count.counter).or_default();
                 *sum = sum.saturating_add(count.amount);
             }
         }
-        Ok(lapsed)
+        Ok(released)
     }
 }

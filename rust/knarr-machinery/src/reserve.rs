@@ -61,7 +61,7 @@ pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
 pub(crate) enum Writer {
     Server,
     Administrator,
-    /// A node, the scheduler or a controller. They also write what tenants have asked for.
+    /// A node, the scheduler or a controller. It may write on behalf of a tenant.
     #[default]
     Component,
     Tenant,

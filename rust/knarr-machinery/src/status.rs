@@ -10,6 +10,7 @@ use std::fmt;
 
 use knarr_base::limits::CAUSES_MAX;
 use knarr_value::Value;
+use knarr_value::json;
 
 /// One entry of `details.causes`: an error in a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +22,14 @@ pub struct Cause {
     pub field: String,
 }
 
-/// `details` of a Status. `name` and `kind` (for most errors this is the *resource*, a lower-case plural) may be empty.
+impl Cause {
+    /// Creates a cause with the reason `FieldValueInvalid`.
+    pub fn invalid_value(field: &str, message: impl Into<String>) -> Self {
+        Self { reason: "FieldValueInvalid".to_owned(), message: message.into(), field: field.to_owned() }
+    }
+}
+
+/// The `details` of a Status. In most errors, `kind` holds the resource: a lower-case plural.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
     pub name: String,
@@ -33,7 +41,8 @@ pub struct Details {
 }
 
 /// A Status object. `code` is the HTTP code of the response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Status {
     pub code: u16,
     /// Whether `status` is `Success` rather than `Failure`.
@@ -66,15 +75,7 @@ impl fmt::Display for Resource<'_> {
 
 impl Status {
     fn failure(code: u16, reason: &'static str, message: String, details: Option<Details>) -> Self {
-        Self {
-            code,
-            success: false,
-            reason: reason.into(),
-            message,
-            details: details.map(Box::new),
-            continue_token: String::new(),
-            warnings: Vec::new(),
-        }
+        Self { code, reason: reason.into(), message, details: details.map(Box::new), ..Self::default() }
     }
 
     fn for_resource(code: u16, reason: &'static str, resource: Resource<'_>, name: &str, message: String) -> Self {
@@ -105,42 +106,19 @@ impl Status {
             retry_after_seconds: number(details, "retryAfterSeconds").try_into().unwrap_or(0),
         });
         let code = u16::try_from(number(status, "code")).ok().filter(|code| (400..600).contains(code)).unwrap_or(500);
-        let mut made = Self::failure(code, "", text(status, "message"), details);
-        made.reason = text(status, "reason").into();
-        made
+        Self { reason: text(status, "reason").into(), ..Self::failure(code, "", text(status, "message"), details) }
     }
 
-    /// The answer of a delete that removed the object: `Status` `Success` with the object's name and uid.
+    /// The `Success` response to a delete that removed the object.
     pub fn deleted(resource: Resource<'_>, name: &str, uid: &str) -> Self {
-        let details = Details {
-            name: name.to_owned(),
-            group: resource.group.to_owned(),
-            kind: resource.plural.to_owned(),
-            uid: uid.to_owned(),
-            ..Details::default()
-        };
-        Self {
-            code: 200,
-            success: true,
-            reason: "".into(),
-            message: String::new(),
-            details: Some(Box::new(details)),
-            continue_token: String::new(),
-            warnings: Vec::new(),
-        }
+        let mut status = Self::for_resource(200, "", resource, name, String::new());
+        status.details.get_or_insert_default().uid = uid.to_owned();
+        Self { success: true, ..status }
     }
 
-    /// A `Success` without details: what `pods/binding` and a create of a Binding answer (201).
+    /// The `Success` response (201) to a Binding.
     pub fn created() -> Self {
-        Self {
-            code: 201,
-            success: true,
-            reason: "".into(),
-            message: String::new(),
-            details: None,
-            continue_token: String::new(),
-            warnings: Vec::new(),
-        }
+        Self { code: 201, success: true, ..Self::default() }
     }
 
     pub fn not_found(resource: Resource<'_>, name: &str) -> Self {
@@ -175,15 +153,8 @@ impl Status {
 
     /// 409 if every name tried for a generateName already exists.
     pub fn generate_name_conflict(resource: Resource<'_>, name: &str) -> Self {
-        let mut status = Self::for_resource(
-            409,
-            "AlreadyExists",
-            resource,
-            name,
-            format!(
-                "{resource} \"{name}\" already exists, the server was not able to generate a unique name for the object"
-            ),
-        );
+        let mut status = Self::already_exists(resource, name);
+        status.message.push_str(", the server was not able to generate a unique name for the object");
         status.retry_after(1);
         status
     }
@@ -234,33 +205,20 @@ impl Status {
         Self::failure(409, "Conflict", message, Some(Details { causes, ..Details::default() }))
     }
 
-    pub fn gone(message: impl Into<String>) -> Self {
-        Self::failure(410, "Gone", message.into(), None)
-    }
-
     pub fn expired(message: impl Into<String>) -> Self {
         Self::failure(410, "Expired", message.into(), None)
     }
 
-    /// The revision of a watch or list is no longer in the history; `oldest` is the oldest available one.
+    /// 410 for a watch or list whose revision has been compacted.
     pub fn too_old(asked: u64, oldest: u64) -> Self {
         Self::expired(format!("too old resource version: {asked} ({oldest})"))
     }
 
     /// 504 for a revision that does not exist yet.
     pub fn too_large_revision(asked: u64, current: u64) -> Self {
-        let message = format!("Timeout: Too large resource version: {asked}, current: {current}");
-        let cause = Cause {
-            reason: "ResourceVersionTooLarge".to_owned(),
-            message: "Too large resource version".to_owned(),
-            field: String::new(),
-        };
-        Self::failure(
-            504,
-            "Timeout",
-            message,
-            Some(Details { causes: vec![cause], retry_after_seconds: 1, ..Details::default() }),
-        )
+        let mut status = Self::timeout(format!("Too large resource version: {asked}, current: {current}"));
+        status.retry_after(1);
+        status.with_cause("ResourceVersionTooLarge", "Too large resource version", "")
     }
 
     /// 422 for an invalid object. `kind` is `Pod`, not `pods`. The message joins the distinct causes like Go's
@@ -317,39 +275,21 @@ impl Status {
     }
 
     pub fn method_not_supported(resource: Resource<'_>, action: &str) -> Self {
-        let details =
-            Details { group: resource.group.to_owned(), kind: resource.plural.to_owned(), ..Details::default() };
-        Self::failure(
-            405,
-            "MethodNotAllowed",
-            format!("{action} is not supported on resources of kind \"{resource}\""),
-            Some(details),
-        )
+        let message = format!("{action} is not supported on resources of kind \"{resource}\"");
+        Self::for_resource(405, "MethodNotAllowed", resource, "", message)
     }
 
     pub fn server_timeout(resource: Resource<'_>, operation: &str, retry_after_seconds: u32) -> Self {
-        let details = Details {
-            name: operation.to_owned(),
-            group: resource.group.to_owned(),
-            kind: resource.plural.to_owned(),
-            retry_after_seconds,
-            ..Details::default()
-        };
-        Self::failure(
-            500,
-            "ServerTimeout",
-            format!(
-                "The {operation} operation against {resource} could not be completed at this time, please try again."
-            ),
-            Some(details),
-        )
+        let message = format!(
+            "The {operation} operation against {resource} could not be completed at this time, please try again."
+        );
+        let mut status = Self::for_resource(500, "ServerTimeout", resource, operation, message);
+        status.retry_after(retry_after_seconds);
+        status
     }
 
     pub fn internal(why: impl fmt::Display) -> Self {
-        let why = why.to_string();
-        let message = format!("Internal error occurred: {why}");
-        let cause = Cause { message: why, ..Cause::default() };
-        Self::failure(500, "InternalError", message, Some(Details { causes: vec![cause], ..Details::default() }))
+        Self::other(500, "InternalError", format!("Internal error occurred: {why}")).with_cause("", why.to_string(), "")
     }
 
     /// A 500 that Kubernetes does not classify: without a reason, and with only the text.
@@ -421,119 +361,58 @@ impl Status {
 
     /// Encodes the Status as compact JSON, with the fields in Go's order.
     pub fn to_json(&self) -> Vec<u8> {
-        let mut out = String::with_capacity(256 + self.message.len());
-        out.push_str("{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{");
-        if !self.continue_token.is_empty() {
-            out.push_str("\"continue\":");
-            write_json_string(&self.continue_token, &mut out);
-        }
-        out.push_str("},\"status\":");
-        out.push_str(if self.success { "\"Success\"" } else { "\"Failure\"" });
-        if !self.message.is_empty() {
-            out.push_str(",\"message\":");
-            write_json_string(&self.message, &mut out);
-        }
-        if !self.reason.is_empty() {
-            out.push_str(",\"reason\":");
-            write_json_string(&self.reason, &mut out);
-        }
+        let mut out = Vec::with_capacity(256 + self.message.len());
+        out.extend_from_slice(br#"{"kind":"Status","apiVersion":"v1","metadata":{"#);
+        write_members(&[("continue", &self.continue_token)], &mut out);
+        close_bracket(b"},", &mut out);
+        let status = if self.success { "Success" } else { "Failure" };
+        write_members(&[("status", status), ("message", &self.message), ("reason", &self.reason)], &mut out);
         if let Some(details) = &self.details {
-            out.push_str(",\"details\":");
             details.write(&mut out);
         }
         // Go sends the Success of a deletion without a code, but every failure (and the result of a binding) with one.
         if !self.success || self.code != 200 {
-            out.push_str(",\"code\":");
-            out.push_str(&self.code.to_string());
+            out.extend_from_slice(format!("\"code\":{}", self.code).as_bytes());
         }
-        out.push('}');
-        out.into_bytes()
+        close_bracket(b"}", &mut out);
+        out
     }
 }
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Status {}
 
 impl Details {
-    fn write(&self, out: &mut String) {
-        out.push('{');
-        let mut first = true;
-        let mut key = |out: &mut String, name: &str| {
-            if !std::mem::take(&mut first) {
-                out.push(',');
-            }
-            out.push('"');
-            out.push_str(name);
-            out.push_str("\":");
-        };
-        for (name, text) in [("name", &self.name), ("group", &self.group), ("kind", &self.kind), ("uid", &self.uid)] {
-            if !text.is_empty() {
-                key(out, name);
-                write_json_string(text, out);
-            }
-        }
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"\"details\":{");
+        write_members(&[("name", &self.name), ("group", &self.group), ("kind", &self.kind), ("uid", &self.uid)], out);
         if !self.causes.is_empty() {
-            key(out, "causes");
-            out.push('[');
-            for (index, cause) in self.causes.iter().enumerate() {
-                if index > 0 {
-                    out.push(',');
-                }
-                cause.write(out);
+            out.extend_from_slice(b"\"causes\":[");
+            for Cause { reason, message, field } in &self.causes {
+                out.push(b'{');
+                write_members(&[("reason", reason), ("message", message), ("field", field)], out);
+                close_bracket(b"},", out);
             }
-            out.push(']');
+            close_bracket(b"],", out);
         }
         if self.retry_after_seconds > 0 {
-            key(out, "retryAfterSeconds");
-            out.push_str(&self.retry_after_seconds.to_string());
+            out.extend_from_slice(format!("\"retryAfterSeconds\":{}", self.retry_after_seconds).as_bytes());
         }
-        out.push('}');
+        close_bracket(b"},", out);
     }
 }
 
-impl Cause {
-    fn write(&self, out: &mut String) {
-        out.push('{');
-        let mut first = true;
-        for (name, text) in [("reason", &self.reason), ("message", &self.message), ("field", &self.field)] {
-            if !text.is_empty() {
-                if !std::mem::take(&mut first) {
-                    out.push(',');
-                }
-                out.push('"');
-                out.push_str(name);
-                out.push_str("\":");
-                write_json_string(text, out);
-            }
-        }
-        out.push('}');
+/// Writes the JSON members whose value is not empty, each with a trailing comma.
+fn write_members(members: &[(&str, &str)], out: &mut Vec<u8>) {
+    for (name, text) in members.iter().filter(|(_, text)| !text.is_empty()) {
+        json::write_str(name, out);
+        out.push(b':');
+        json::write_str(text, out);
+        out.push(b',');
     }
 }
 
-/// Writes a JSON string with the same escapes as Go's encoder (including `<`, `>`, `&`, U+2028 and U+2029).
-pub(crate) fn write_json_string(text: &str, out: &mut String) {
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\u{1f}' => {
-                out.push_str(&format!("\\u{:04x}", c as u32));
-            }
-            c => out.push(c),
-        }
-    }
-    out.push('"');
+/// Appends a closing bracket in place of any trailing comma.
+fn close_bracket(bracket: &[u8], out: &mut Vec<u8>) {
+    out.pop_if(|last| *last == b',');
+    out.extend_from_slice(bracket);
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::Revision;
-use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_store::{Change, KeySpace, Sink, Store, StoreError};
 use parking_lot::Mutex;
 
-use crate::encode::object;
+use crate::live_bytes::is_deleting;
 
 const PODS: &[u8] = b"core/pods/";
 const PODS_END: &[u8] = b"core/pods0";
@@ -17,10 +17,6 @@ const PODS_END: &[u8] = b"core/pods0";
 #[derive(Default)]
 pub(crate) struct TerminatingPods(Mutex<BTreeSet<Bytes>>);
 
-fn is_terminating(record: &Record) -> bool {
-    object::decode_header(&record.value).is_ok_and(|stored| stored.is_deleting())
-}
-
 impl TerminatingPods {
     pub fn of(store: &dyn Store) -> Arc<Self> {
         let index = Arc::new(Self::default());
@@ -28,7 +24,7 @@ impl TerminatingPods {
         loop {
             let mut found = Vec::new();
             let walk = store.visit(KeySpace::Cluster, PODS, PODS_END, None, &mut |key, record| {
-                if is_terminating(record) {
+                if is_deleting(&record.value) {
                     found.push(key.clone());
                 }
                 true
@@ -48,7 +44,7 @@ impl TerminatingPods {
 impl Sink for TerminatingPods {
     fn changes(&self, space: KeySpace, _: Revision, changes: &[Change]) {
         for change in changes.iter().filter(|change| space == KeySpace::Cluster && change.key.starts_with(PODS)) {
-            if change.record.as_deref().is_some_and(is_terminating) {
+            if change.record.as_deref().is_some_and(|record| is_deleting(&record.value)) {
                 self.0.lock().insert(change.key.clone());
             } else {
                 self.0.lock().remove(&change.key);

@@ -60,7 +60,7 @@ impl ServedVersions {
         VersionList(&self.0.load()).convert(object, from, &kind.api_version())
     }
 
-    /// Calls `with` with the schema of a kind and its other versions.
+    /// Passes the kind's schema, which can convert to its other versions, to a closure.
     pub fn with_schema<T>(&self, kind: &CompiledKind, with: impl FnOnce(Schema<'_>) -> T) -> T {
         let schema = schema_of(kind);
         let kinds = self.0.load();
@@ -107,11 +107,11 @@ impl Versions for VersionList<'_> {
 /// Converts stored fields to the form of `kind`.
 fn from_stored(kind: &CompiledKind, stored: Map) -> Map {
     let Some(storage) = &kind.storage else { return stored };
-    let name = |there: Str| {
-        let renamed = storage.fields.iter().find(|(_, stored)| *stored == there.as_str());
-        renamed.map_or(there.clone(), |(here, _)| Str::from(here))
+    let name = |stored_name: Str| {
+        let renamed = storage.fields.iter().find(|(_, stored)| *stored == stored_name.as_str());
+        renamed.map_or(stored_name.clone(), |(served_name, _)| Str::from(served_name))
     };
-    let mut value = Value::Map(stored.into_iter().map(|(there, field)| (name(there), field)).collect());
+    let mut value = Value::Map(stored.into_iter().map(|(stored_name, field)| (name(stored_name), field)).collect());
     if let Some(conversion) = &kind.conversion {
         (conversion.from_stored)(&mut value);
     }
@@ -124,12 +124,12 @@ fn from_stored(kind: &CompiledKind, stored: Map) -> Map {
 /// Converts an object of `kind` to the storage version `stored`.
 pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKind) -> Value {
     let Some(storage) = &kind.storage else { return value.clone() };
-    let name = |here: &Str| {
-        let renamed = storage.fields.iter().find(|(own, _)| *own == here.as_str());
-        renamed.map_or(here.clone(), |(_, there)| Str::from(there))
+    let name = |served_name: &Str| {
+        let renamed = storage.fields.iter().find(|(own, _)| *own == served_name.as_str());
+        renamed.map_or(served_name.clone(), |(_, stored_name)| Str::from(stored_name))
     };
     let fields = value.as_map().into_iter().flat_map(Map::iter);
-    let mut value = Value::Map(fields.map(|(here, field)| (name(here), field.clone())).collect());
+    let mut value = Value::Map(fields.map(|(served_name, field)| (name(served_name), field.clone())).collect());
     if let Some(conversion) = &kind.conversion {
         (conversion.to_stored)(&mut value);
     }

@@ -1,5 +1,5 @@
 //! The module `knarr._core`, from which Python assembles a server, an agent and controllers. It only converts values
-//! and releases the GIL, and has no logic of its own. Each part is one file with a `register`.
+//! and releases the GIL, and has no logic of its own.
 
 use mimalloc::MiMalloc;
 use pyo3::prelude::*;
@@ -18,39 +18,73 @@ mod values;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-#[pymodule]
-#[pyo3(name = "_core")]
-fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add("__version__", env!("CARGO_PKG_VERSION"))?;
-    client::completions::register(m)?;
-    client::hollow::register(m)?;
-    client::ownership::register(m)?;
-    client::transport::register(m)?;
-    client::view::register(m)?;
-    logging::register(m)?;
-    metrics::register(m)?;
-    node::dns::register(m)?;
-    node::forwarder::register(m)?;
-    node::log_export::register(m)?;
-    node::logs::register(m)?;
-    node::pause::register(m)?;
-    node::server::register(m)?;
-    node::spdy::register(m)?;
-    scheduling::scheduler::register(m)?;
-    scheduling::snapshot::register(m)?;
-    server::admission::register(m)?;
-    server::aggregator::register(m)?;
-    server::audit::register(m)?;
-    server::clock::register(m)?;
-    server::gateway::register(m)?;
-    server::machinery::register(m)?;
-    server::quota::register(m)?;
-    server::response_stream::register(m)?;
-    storage::encryption::register(m)?;
-    storage::records::register(m)?;
-    storage::store::register(m)?;
-    values::codec::register(m)?;
-    values::cron::register(m)?;
-    values::formats::register(m)?;
-    values::pod::register(m)
+#[pymodule(name = "_core")]
+mod module {
+    use pyo3::prelude::*;
+    use pyo3::types::PyBytes;
+
+    #[pymodule_export]
+    use crate::client::{
+        completions::Completions,
+        hollow::{HeldWatches, HollowNodes, Track, Volley},
+        ownership::Ownership,
+        transport::{Channels, Chunks, Pending, Transport, check},
+        view::{Counts, Lens, View, WatchStatus},
+    };
+    #[pymodule_export]
+    use crate::logging::set_log_level;
+    #[pymodule_export]
+    use crate::metrics::{certificate_expiry, client_metrics, fsync_metrics, process_metrics};
+    #[pymodule_export]
+    use crate::node::{
+        dns::Dns,
+        forwarder::{Forwarder, ask_masters},
+        log_export::{LogExport, VictoriaLogsQuery, VictoriaLogsRows, otlp_rejected_lines},
+        logs::{LogFilter, LogLabels, LogSearch, LogStore},
+        server::{NodeCall, NodeServer},
+        spdy::SpdySession,
+    };
+    #[pymodule_export]
+    use crate::scheduling::{
+        scheduler::{RemoteScheduler, Scheduler},
+        snapshot::{Decoder, Snapshot},
+    };
+    #[pymodule_export]
+    use crate::server::{
+        admission::check_types,
+        aggregator::Aggregator,
+        audit::{AuditQueue, start_audit},
+        clock::advance,
+        gateway::Gateway,
+        machinery::PyMachinery,
+        quota::Quota,
+        response_stream::ResponseStream,
+        routes::PyColdRequest,
+        user::PyUser,
+    };
+    #[pymodule_export]
+    use crate::storage::{encryption::Encryption, records::Records, store::Store};
+    #[pymodule_export]
+    use crate::values::{
+        codec::{
+            CodecError, JsonError, ProtobufError, PyQuantity, QuantityError, YamlError, YamlNode, json_dumps,
+            json_loads, json_parse, protobuf_decode, protobuf_encode, yaml_dump, yaml_load_all, yaml_nodes,
+            yaml_parse_all,
+        },
+        cron::CronSchedule,
+        formats::{
+            JsonPath, apply_patch, duration_seconds, format_errors, selector_matches, selector_requirements, unquoted,
+        },
+        pod::{PyPlacement, host_ports, pod_total, qos_class, selects},
+    };
+
+    /// Starts logging at the level `warning`, and adds the constants.
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        knarr_io::logging::init();
+        module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+        module.add("STORE_QUOTA_BYTES", knarr_base::limits::SPACE_BYTES_MAX)?;
+        // The static pause program, from which Python builds the sandbox image.
+        module.add("PAUSE", PyBytes::new(module.py(), include_bytes!(concat!(env!("OUT_DIR"), "/pause"))))
+    }
 }

@@ -10,33 +10,25 @@ fn render(write: fn(&mut String)) -> String {
 
 /// CPU time, memory and start time.
 #[pyfunction]
-fn process_metrics() -> String {
+pub(crate) fn process_metrics() -> String {
     render(knarr_metrics::write_process_metrics)
 }
 
 /// Return the request metrics of this process's API clients.
 #[pyfunction]
-fn client_metrics() -> String {
+pub(crate) fn client_metrics() -> String {
     render(knarr_client::write_metrics)
 }
 
 /// Return the fsync metrics of this process's stores.
 #[pyfunction]
-fn fsync_metrics() -> String {
+pub(crate) fn fsync_metrics() -> String {
     render(knarr_io::write_fsync_metrics)
 }
 
 /// When the first certificate in a PEM text expires, in seconds since 1970; None if it is damaged.
 #[pyfunction]
-fn certificate_expiry(pem: &[u8]) -> Option<i64> {
+pub(crate) fn certificate_expiry(pem: &[u8]) -> Option<i64> {
     let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
     Some(block.parse_x509().ok()?.validity().not_after.timestamp())
-}
-
-pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add("STORE_QUOTA_BYTES", knarr_base::limits::SPACE_BYTES_MAX)?;
-    module.add_function(wrap_pyfunction!(process_metrics, module)?)?;
-    module.add_function(wrap_pyfunction!(certificate_expiry, module)?)?;
-    module.add_function(wrap_pyfunction!(client_metrics, module)?)?;
-    module.add_function(wrap_pyfunction!(fsync_metrics, module)?)
 }

@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use knarr_base::restart_on_panic;
-use pyo3::PyResult;
 use pyo3::exceptions::PyOSError;
+use pyo3::{PyResult, Python};
 use tokio::runtime::{Builder, Runtime};
 
 /// One worker per two cores, from 2 to 16. On small machines, more than two would only compete.
@@ -42,15 +42,28 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     Ok(&slot.get_or_init(|| Box::new(ProcessRuntime { process, runtime, child: OnceLock::new() })).runtime)
 }
 
+/// Runs a future on this thread without the GIL. Its type is erased, so that tokio's `block_on` is compiled once.
+pub(crate) fn block_on<T: Send>(py: Python<'_>, work: impl Future<Output = T> + Send) -> PyResult<T> {
+    let mut output = None;
+    block_on_boxed(py, Box::pin(async { output = Some(work.await) }))?;
+    Ok(output.expect("the future has finished"))
+}
+
+fn block_on_boxed(py: Python<'_>, work: knarr_base::BorrowedFuture<'_, ()>) -> PyResult<()> {
+    let runtime = runtime()?;
+    py.detach(|| runtime.block_on(work));
+    Ok(())
+}
+
 /// The pause of a thread after a panic, so that repeated panics do not fill the log.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts a thread that runs `work` until it returns. After a panic it logs the reason and restarts; only the current
 /// work is lost.
-pub(crate) fn start_thread(name: &'static str, work: impl FnMut() + Send + 'static) -> std::io::Result<()> {
-    let tell = move |why: &str| {
+pub(crate) fn start_thread(name: &'static str, work: Box<dyn FnMut() + Send>) -> std::io::Result<()> {
+    let on_panic = move |why: &str| {
         tracing::error!(thread = name, error = why, "thread panicked, restarting");
         thread::sleep(PANIC_PAUSE);
     };
-    thread::Builder::new().name(name.to_owned()).spawn(move || restart_on_panic(work, tell)).map(drop)
+    thread::Builder::new().name(name.to_owned()).spawn(move || restart_on_panic(work, on_panic)).map(drop)
 }

@@ -168,7 +168,7 @@ pub(crate) struct Class {
     watchers: u32,
     /// Watchers that have read the whole log.
     caught_up: u32,
-    home: IndexKey,
+    index_key: IndexKey,
     /// Cached matches, kept only for a class that has several watchers and no index.
     pub matched: Option<Box<MatchCache>>,
 }
@@ -185,7 +185,7 @@ enum IndexKey {
 
 impl Class {
     fn new(selection: Selection, indexed: &[Str]) -> Self {
-        let home = Self::choose_index(&selection, indexed);
+        let index_key = Self::choose_index(&selection, indexed);
         Self {
             selection,
             log: VecDeque::new(),
@@ -194,7 +194,7 @@ impl Class {
             free: Vec::new(),
             watchers: 0,
             caught_up: 0,
-            home,
+            index_key,
             matched: None,
         }
     }
@@ -222,7 +222,7 @@ impl Class {
 
     /// The field and value that the selection requires, if the class is indexed by name or by field.
     pub fn required_field<'a>(&'a self, indexed: &'a [Str]) -> Option<(&'a str, &'a str)> {
-        match &self.home {
+        match &self.index_key {
             IndexKey::Name(name) => Some((NAME, name)),
             IndexKey::Field(field, value) => Some((&indexed[*field], value)),
             IndexKey::All | IndexKey::Namespace(_) | IndexKey::Label(..) => None,
@@ -235,7 +235,7 @@ impl Class {
 
     /// Whether an index finds the few objects that this class selects.
     pub fn is_narrow(&self) -> bool {
-        matches!(self.home, IndexKey::Name(_) | IndexKey::Field(..))
+        matches!(self.index_key, IndexKey::Name(_) | IndexKey::Field(..))
     }
 
     pub fn end_position(&self) -> u64 {
@@ -363,7 +363,7 @@ impl Classes {
             return *id;
         }
         let class = Box::new(Class::new(selection, &self.indexed));
-        let home = class.home.clone();
+        let index_key = class.index_key.clone();
         let id = match self.free.pop() {
             Some(id) => {
                 self.slab[id as usize] = Some(class);
@@ -375,7 +375,7 @@ impl Classes {
             }
         };
         self.by_identity.insert(identity, id);
-        match home {
+        match index_key {
             IndexKey::All => self.all.push(id),
             IndexKey::Namespace(namespace) => self.by_namespace.entry(namespace).or_default().push(id),
             IndexKey::Name(name) => self.by_name.entry(name).or_default().push(id),
@@ -393,7 +393,7 @@ impl Classes {
         let Some(class) = self.slab[id as usize].take() else { return };
         self.free.push(id);
         self.by_identity.remove(&class.selection.identity());
-        match &class.home {
+        match &class.index_key {
             IndexKey::All => self.all.retain(|one| *one != id),
             IndexKey::Namespace(namespace) => remove_from_index(&mut self.by_namespace, namespace, id),
             IndexKey::Name(name) => remove_from_index(&mut self.by_name, name, id),
@@ -413,12 +413,8 @@ impl Classes {
     pub fn candidates(&self, key: Key<'_>, states: [Option<&Record>; 2], found: &mut Vec<u32>) {
         found.clear();
         found.extend_from_slice(&self.all);
-        if let Some(ids) = self.by_namespace.get(key.namespace) {
-            found.extend_from_slice(ids);
-        }
-        if let Some(ids) = self.by_name.get(key.name) {
-            found.extend_from_slice(ids);
-        }
+        found.extend(self.by_namespace.get(key.namespace).into_iter().flatten());
+        found.extend(self.by_name.get(key.name).into_iter().flatten());
         if self.by_label.is_empty() && self.by_field.iter().all(HashMap::is_empty) {
             return;
         }
@@ -426,15 +422,11 @@ impl Classes {
         let before = found.len();
         for state in stored.iter().flatten() {
             for (field, values) in self.indexed.iter().zip(&self.by_field).filter(|(_, values)| !values.is_empty()) {
-                if let Some(ids) = values.get(&*state.selectable_value(field)) {
-                    found.extend_from_slice(ids);
-                }
+                found.extend(values.get(&*state.selectable_value(field)).into_iter().flatten());
             }
             if !self.by_label.is_empty() {
                 for (label, value) in state.labels() {
-                    if let Some(ids) = self.by_label.get(label).and_then(|values| values.get(value)) {
-                        found.extend_from_slice(ids);
-                    }
+                    found.extend(self.by_label.get(label).and_then(|values| values.get(value)).into_iter().flatten());
                 }
             }
         }

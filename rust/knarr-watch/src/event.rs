@@ -39,8 +39,12 @@ pub struct HubEvent<'a> {
 }
 
 impl<'a> HubEvent<'a> {
-    /// The object in the event: for `Deleted` the last state (like in kube-apiserver's cacher, this is the state
-    /// *before* the change, even if the object only left the selection), otherwise the new one.
+    pub(crate) fn without_object(kind: Kind, revision: Revision) -> Self {
+        Self { kind, key: b"", record: None, previous: None, revision, oldest: Revision(0) }
+    }
+
+    /// Returns the event's object. For `Deleted` that is the state before the change, as in kube-apiserver, even if the
+    /// object only left the selection.
     pub fn object(&self) -> Option<&'a Arc<Record>> {
         if self.kind == Kind::Deleted { self.previous.or(self.record) } else { self.record }
     }
@@ -78,13 +82,8 @@ struct Frame {
 }
 
 impl Entry {
-    pub fn new(
-        revision: Revision,
-        key: Bytes,
-        record: Option<Arc<Record>>,
-        previous: Option<Arc<Record>>,
-        at: u64,
-    ) -> Self {
+    pub fn new(change: knarr_store::Change, at: u64) -> Self {
+        let knarr_store::Change { revision, key, record, previous, .. } = change;
         Self { revision, key, record, previous, at, compared: OnceLock::new(), frames: OnceLock::new() }
     }
 

@@ -100,7 +100,7 @@ pub(crate) struct State {
     index: Option<Index>,
     candidates: Vec<u32>,
     /// Set once the resource is unregistered. New watches then end immediately.
-    pub forgotten: bool,
+    pub unregistered: bool,
 }
 
 impl Hub {
@@ -146,15 +146,15 @@ impl Hub {
 
     /// Ends the watches of a resource and drops its data. If its prefix is registered again, it is a new resource.
     pub fn unregister(&self, resource: ResourceId) {
-        let forgotten = {
+        let unregistered = {
             let mut resources = self.shared.resources.write();
-            let Some(forgotten) = resources.all[resource.0 as usize].take() else { return };
-            resources.by_prefix.remove(&forgotten.prefix);
-            forgotten
+            let Some(unregistered) = resources.all[resource.0 as usize].take() else { return };
+            resources.by_prefix.remove(&unregistered.prefix);
+            unregistered
         };
         let mut wake = Vec::new();
-        let mut state = forgotten.state.lock();
-        state.forgotten = true;
+        let mut state = unregistered.state.lock();
+        state.unregistered = true;
         state.index = None;
         state.classes.iter_mut().for_each(|class| class.expire(&mut wake));
         drop(state);
@@ -180,9 +180,8 @@ impl Hub {
         resource.state.lock().index = visited.is_ok().then_some(index);
     }
 
-    /// The keys, in order, of the objects that have this value in the field at the returned revision, which is
-    /// `at_least` or later. A few of them may have had it only before or after: read them at that revision. None if the
-    /// field has no index.
+    /// Looks up a value in the field's index. Returns a revision, `at_least` or later, and the sorted keys of the objects
+    /// that may match at it; the caller must read and check them. None if the field has no index.
     pub fn select(
         &self,
         resource: ResourceId,
@@ -251,7 +250,7 @@ impl Hub {
         self.shared.seen_revision()
     }
 
-    /// The only timer of all watches. Call it once a second. It ends expired streams, marks due bookmarks (in the same
+    /// Runs the periodic tasks; call it once a second. Ends expired streams, marks due bookmarks (in the same
     /// second for one connection, spread over a minute for all) and removes old events from the rings.
     pub fn tick(&self) {
         let now = self.shared.now_seconds();
@@ -260,24 +259,24 @@ impl Hub {
         self.each_resource(|resource, state, _| {
             unused.extend(resource.replays.take_unused(now));
             state.occurrences.remove_evicted(&state.ring);
-            while let Some((second, places)) = state.wheel.pop(now) {
-                for place in places {
-                    let Some(slot) = state.classes.slot(place).filter(|slot| slot.next == second) else { continue };
+            while let Some((second, watchers)) = state.wheel.pop(now) {
+                for watcher in watchers {
+                    let Some(slot) = state.classes.slot(watcher).filter(|slot| slot.next == second) else { continue };
                     slot.bookmark_due |= slot.bookmarks;
                     slot.expired |= slot.deadline <= now;
                     if slot.waker.is_some() {
-                        due.push((slot.turn, PendingWake::Bookmark(Arc::clone(resource), place)));
+                        due.push((slot.turn, PendingWake::Bookmark(Arc::clone(resource), watcher)));
                     }
                     if !slot.expired {
                         slot.schedule_next_wake(now, self.shared.limits.bookmark_seconds);
-                        state.wheel.add(slot.next, place);
+                        state.wheel.add(slot.next, watcher);
                     }
                 }
             }
         });
         // Group the watchers by connection, so that one write can send all their bookmarks.
         due.sort_unstable_by_key(|(turn, _)| *turn);
-        self.shared.wakes.add(due.into_iter().map(|(_, sleeper)| sleeper));
+        self.shared.wakes.add(due.into_iter().map(|(_, wake)| wake));
     }
 
     /// Wakes watchers in batches, so that other requests need not wait for thousands of them. The server runs this as a
@@ -348,7 +347,7 @@ impl Shared {
 }
 
 impl Resource {
-    fn new(prefix: Bytes, indexed: &[&str], floor: Revision, forgotten: bool) -> Self {
+    fn new(prefix: Bytes, indexed: &[&str], floor: Revision, unregistered: bool) -> Self {
         Self {
             prefix,
             state: Mutex::new(State {
@@ -359,7 +358,7 @@ impl Resource {
                 bookmarked: floor,
                 index: None,
                 candidates: Vec::new(),
-                forgotten,
+                unregistered,
             }),
             encoders: RwLock::default(),
             bookmark: Mutex::default(),
@@ -378,15 +377,7 @@ impl Resource {
         match &*last {
             Some((of, at, frame)) if (*of, *at) == (encoding, revision) => frame.clone(),
             _ => {
-                let event = HubEvent {
-                    kind: Kind::Bookmark,
-                    key: b"",
-                    record: None,
-                    previous: None,
-                    revision,
-                    oldest: Revision(0),
-                };
-                let frame = self.encoder(encoding)(&event);
+                let frame = self.encoder(encoding)(&HubEvent::without_object(Kind::Bookmark, revision));
                 *last = Some((encoding, revision, frame.clone()));
                 frame
             }
@@ -408,7 +399,7 @@ impl Resource {
         let changes = shared.store.history_of(KeySpace::Cluster, (from.next(), floor), &self.prefix);
         let Ok(changes) = changes else { return };
         let now = shared.clock.now().0;
-        let entry = |change: Change| Entry::new(change.revision, change.key, change.record, change.previous, now);
+        let entry = |change: Change| Entry::new(change, now);
         let older = changes.into_iter().map(entry).collect();
         let mut state = self.state.lock();
         // If the ring has evicted entries meanwhile, prepending would leave a gap.
@@ -427,9 +418,7 @@ impl Resource {
         if let Some(index) = index {
             index.apply_change(&change.key, change.record.as_deref(), change.previous.as_deref());
         }
-        let entry =
-            Entry::new(change.revision, change.key.clone(), change.record.clone(), change.previous.clone(), now);
-        let entry = Arc::new(entry);
+        let entry = Arc::new(Entry::new(change.clone(), now));
         let position = ring.push(Arc::clone(&entry));
         shared.evict(ring);
         let key = Key::parse(&change.key[self.prefix.len()..]);

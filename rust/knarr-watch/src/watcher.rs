@@ -114,7 +114,7 @@ pub struct Watcher {
     last: Revision,
     last_count: u32,
     ended: bool,
-    /// The oldest available revision, set if the watch cannot start from the requested revision.
+    /// The oldest available revision, set if the changes that the watch needs next are gone.
     lost: Option<Revision>,
     initial: Option<Box<InitialState>>,
     backlog: Option<Box<Backlog>>,
@@ -150,14 +150,14 @@ impl Watcher {
         let mut slot = Slot { bookmarks, deadline, turn: spec.turn, owner: spec.owner, taken: true, ..Slot::default() };
         slot.schedule_next_wake(now, bookmark_seconds);
         let next = slot.next;
-        let (class, slot, position, forgotten) = {
+        let (class, slot, position, unregistered) = {
             let mut state = resource.state.lock();
-            let forgotten = state.forgotten;
+            let unregistered = state.unregistered;
             let class = state.classes.find_or_create(selection);
             let joined = state.classes.get_mut(class);
             let (slot, end) = (joined.attach(slot), joined.end_position());
             state.wheel.add(next, (class, slot));
-            (class, slot, end, forgotten)
+            (class, slot, end, unregistered)
         };
         let initial = spec.initial.map(|InitialObjects { objects, bookmark }| {
             let largest = objects.iter().map(|(_, record)| record.value.len()).max().unwrap_or(0);
@@ -173,7 +173,7 @@ impl Watcher {
             first_encoding: spec.first_encoding,
             last: spec.from,
             last_count: 0,
-            ended: forgotten,
+            ended: unregistered,
             lost: None,
             initial,
             backlog: None,
@@ -182,7 +182,7 @@ impl Watcher {
             worker: None,
             job: None,
         };
-        if !forgotten {
+        if !unregistered {
             watcher.lost = watcher.resume().err();
         }
         watcher
@@ -203,9 +203,8 @@ impl Watcher {
         self.last
     }
 
-    /// The approximate size in bytes of the initial objects, until they have been delivered. The store shares these
-    /// records, but the longer nobody reads them, the more of them exist only for this watch. It also has its
-    /// own frames of up to two objects.
+    /// Estimates the memory of the undelivered initial objects, plus two frames. The records count although they are
+    /// shared, because a slow watch keeps them alive after the store has dropped them.
     pub fn initial_bytes(&self) -> usize {
         self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES + 2 * initial.largest)
     }
@@ -260,16 +259,8 @@ impl Watcher {
                 ReadOutcome::Some => {}
                 ReadOutcome::Nothing => return Poll::Pending,
                 ReadOutcome::Bookmark(revision) => return Poll::Ready(Some(self.encode_bookmark(revision))),
-                ReadOutcome::Over => {
-                    self.ended = true;
-                    return Poll::Ready(None);
-                }
-                ReadOutcome::Lost => {
-                    if let Err(oldest) = self.resume() {
-                        self.ended = true;
-                        return Poll::Ready(Some(self.encode_expired(oldest)));
-                    }
-                }
+                ReadOutcome::TimedOut => self.ended = true,
+                ReadOutcome::Lost => self.lost = self.resume().err(),
             }
         }
     }
@@ -306,20 +297,13 @@ impl Watcher {
         self.job = self.worker.as_ref().map(|worker| Box::new(Encoding::Running(worker(job))));
     }
 
-    fn encode_control_frame(&mut self, kind: Kind, revision: Revision) -> WatchItem {
-        let encoding = self.next_encoding();
-        let event = HubEvent { kind, key: b"", record: None, previous: None, revision, oldest: Revision(0) };
-        WatchItem::Frame(self.resource.encoder(encoding)(&event))
-    }
-
     fn encode_bookmark(&mut self, revision: Revision) -> WatchItem {
         let encoding = self.next_encoding();
         WatchItem::Bookmark(self.resource.bookmark(encoding, revision))
     }
 
     fn encode_expired(&mut self, oldest: Revision) -> WatchItem {
-        let event =
-            HubEvent { kind: Kind::Expired, key: b"", record: None, previous: None, revision: self.last, oldest };
+        let event = HubEvent { oldest, ..HubEvent::without_object(Kind::Expired, self.last) };
         WatchItem::End(self.resource.encoder(self.encoding)(&event))
     }
 
@@ -347,7 +331,8 @@ impl Watcher {
         }
         let bookmark = initial.bookmark;
         self.initial = None;
-        bookmark.then(|| self.encode_control_frame(Kind::InitialEventsEnd, from))
+        let encoding = bookmark.then(|| self.next_encoding())?;
+        Some(WatchItem::Frame(self.resource.encoder(encoding)(&HubEvent::without_object(Kind::InitialEventsEnd, from))))
     }
 
     /// Reads the next events or registers the waker, under one lock, so that no event is missed in between.
@@ -360,7 +345,7 @@ impl Watcher {
         // Send a final bookmark before ending, so that the client's next watch has little to catch up on.
         let last_bookmark = slot.bookmark_due && self.backlog.is_none() && self.position == class.end_position();
         if slot.expired && !last_bookmark {
-            return ReadOutcome::Over;
+            return ReadOutcome::TimedOut;
         }
         let mut lost = false;
         match self.backlog.as_deref_mut() {
@@ -414,7 +399,7 @@ impl Watcher {
             return ReadOutcome::Some;
         }
         // All events are delivered and the lock is held, so the watcher can advance to the hub's revision.
-        let (seen, told) = (self.shared.seen_revision(), self.last);
+        let (seen, delivered) = (self.shared.seen_revision(), self.last);
         if seen > self.last {
             self.last = seen;
             self.last_count = 0;
@@ -422,7 +407,7 @@ impl Watcher {
         let slot = &mut class.slots[self.slot as usize];
         if std::mem::take(&mut slot.bookmark_due) {
             // All watchers of a tick get the same revision, except those that already have a newer one.
-            return ReadOutcome::Bookmark(if *bookmarked >= told { *bookmarked } else { self.last });
+            return ReadOutcome::Bookmark(if *bookmarked >= delivered { *bookmarked } else { self.last });
         }
         slot.waker = Some(cx.waker().clone());
         ReadOutcome::Nothing
@@ -452,7 +437,7 @@ enum ReadOutcome {
     Nothing,
     Bookmark(Revision),
     /// The stream's time is over.
-    Over,
+    TimedOut,
     /// The ring no longer contains the next event.
     Lost,
 }

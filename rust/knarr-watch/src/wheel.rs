@@ -10,8 +10,8 @@ pub(crate) type WatcherId = (u32, u32);
 pub(crate) struct Wheel(BTreeMap<u32, Vec<WatcherId>>);
 
 impl Wheel {
-    pub fn add(&mut self, second: u32, place: WatcherId) {
-        self.0.entry(second).or_default().push(place);
+    pub fn add(&mut self, second: u32, watcher: WatcherId) {
+        self.0.entry(second).or_default().push(watcher);
     }
 
     /// Removes and returns the earliest second that is due, with its watchers.

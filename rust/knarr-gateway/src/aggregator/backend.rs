@@ -17,7 +17,6 @@ use rustls::sign::CertifiedKey;
 
 use crate::conn::outbound;
 use crate::conn::tls;
-use crate::proxy::kubelet::Outgoing;
 use crate::proxy::locate::{self, Address};
 use crate::wire::upgrade;
 use crate::wire::upload::Upload;
@@ -31,8 +30,8 @@ const POOLED_MAX: usize = 16;
 struct Connection {
     address: Address,
     /// Ready again once the last response has been read.
-    sender: SendRequest<Outgoing>,
-    used: Instant,
+    sender: SendRequest<outbound::Outgoing>,
+    last_used: Instant,
 }
 
 pub(crate) struct Backend {
@@ -42,10 +41,10 @@ pub(crate) struct Backend {
     namespace: String,
     service: String,
     port: u16,
-    /// PEM, in base64. Empty: the CAs of the system.
+    /// The trusted CAs as base64-encoded PEM. If empty, the system's CAs are used.
     ca_bundle: String,
     skips_verification: bool,
-    kept: Mutex<Vec<Connection>>,
+    pool: Mutex<Vec<Connection>>,
 }
 
 impl Backend {
@@ -64,7 +63,7 @@ impl Backend {
             port: service.get("port")?.as_i64()?.try_into().ok()?,
             ca_bundle: spec.str_at(&["caBundle"]).to_owned(),
             skips_verification: spec.get("insecureSkipTLSVerify").and_then(Value::as_bool) == Some(true),
-            kept: Mutex::default(),
+            pool: Mutex::default(),
         })
     }
 
@@ -83,7 +82,7 @@ impl Backend {
         let reuses = verify && is_repeatable(&request);
         let (head, body) = request.into_parts();
         if reuses && let Some(mut sender) = self.take_pooled(&address) {
-            let request = Request::from_parts(head.clone(), Upload::from_bytes(Bytes::new()).into_proxy_body());
+            let request = Request::from_parts(head.clone(), outbound::full_body(Bytes::new()));
             if let Ok(response) = sender.send_request(request).await {
                 self.return_to_pool(address, sender);
                 return Ok(response);
@@ -104,23 +103,23 @@ impl Backend {
 
     /// Closes the pooled connections. Responses that are still being read continue.
     pub fn close_idle(&self) {
-        self.kept.lock().clear();
+        self.pool.lock().clear();
     }
 
-    fn take_pooled(&self, address: &Address) -> Option<SendRequest<Outgoing>> {
-        let mut kept = self.kept.lock();
-        kept.retain(|connection| connection.used.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
-        let at = kept.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
-        Some(kept.remove(at).sender)
+    fn take_pooled(&self, address: &Address) -> Option<SendRequest<outbound::Outgoing>> {
+        let mut pool = self.pool.lock();
+        pool.retain(|connection| connection.last_used.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
+        let at = pool.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
+        Some(pool.remove(at).sender)
     }
 
     /// Pools a connection. A full pool drops its oldest connection, which most likely carries a watch.
-    fn return_to_pool(&self, address: Address, sender: SendRequest<Outgoing>) {
-        let mut kept = self.kept.lock();
-        if kept.len() >= POOLED_MAX {
-            kept.remove(0);
+    fn return_to_pool(&self, address: Address, sender: SendRequest<outbound::Outgoing>) {
+        let mut pool = self.pool.lock();
+        if pool.len() >= POOLED_MAX {
+            pool.remove(0);
         }
-        kept.push(Connection { address, sender, used: Instant::now() });
+        pool.push(Connection { address, sender, last_used: Instant::now() });
     }
 }
 

@@ -93,7 +93,7 @@ impl Aggregator {
         self.backends.load().values().find(|backend| backend.group == group && backend.version == version).cloned()
     }
 
-    /// The server of `/apis/GROUP/VERSION` and of the paths below it. None: this server.
+    /// Finds the aggregated server for a path at or below `/apis/GROUP/VERSION`. None if the path is served locally.
     pub(crate) fn backend(&self, info: &RequestInfo<'_>) -> Option<Arc<Backend>> {
         match &info.resource {
             Some(found) => self.find(&found.group, &found.version),

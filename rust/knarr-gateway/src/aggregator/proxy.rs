@@ -29,8 +29,6 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) struct ProxyRequest<'a> {
     pub parts: &'a Parts,
     pub info: &'a RequestInfo<'a>,
-    /// The path as the client sent it.
-    pub path: &'a str,
     pub user: &'a User,
     /// None for a request from this process.
     pub peer: Option<&'a Peer>,
@@ -47,7 +45,7 @@ impl Gateway {
         body: Upload,
         on_upgrade: Option<OnUpgrade>,
     ) -> Result<Reply, Status> {
-        let ProxyRequest { parts, info, path, user, peer, client } = proxied;
+        let ProxyRequest { parts, info, user, peer, client } = proxied;
         // Reject `.` and `..`, which the backend could resolve to a path that was not authorized.
         if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
             return Ok(reply::not_found(false));
@@ -60,16 +58,13 @@ impl Gateway {
         let protocol = upgrade::requested_protocol(&parts.headers);
         // Re-encode the query, so that the backend reads what was authorized. Go skips pairs with `;` or bad escapes.
         let query = kubelet::encode_query(&info.query.pairs_with_repeats());
-        let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+        let uri = if query.is_empty() { info.path.to_owned() } else { format!("{}?{query}", info.path) };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);
         let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
         *request.headers_mut() = forwarded_headers(&parts.headers, protocol, peer.map(|peer| peer.address.ip()));
         add_user_headers(request.headers_mut(), user)?;
-        let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
-        {
-            Ok(response) => response,
-            Err(why) => return Err(Status::unavailable(format!("error trying to reach service: {why}"))),
-        };
+        let response = backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await;
+        let response = response.map_err(|why| Status::unavailable(format!("error trying to reach service: {why}")))?;
         // Reject redirects, because a client would follow them with its credentials.
         if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));

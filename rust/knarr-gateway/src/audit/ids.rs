@@ -1,11 +1,12 @@
 //! Request ids (Audit-Id). They are unique, hard to guess, and cheap to create.
 
-use std::hash::{BuildHasher, Hasher};
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::quality::RandomState;
 
 /// A counter, hashed with two random keys that are chosen at start: 122 bits that do not repeat while the server runs.
+#[derive(Default)]
 pub struct RequestIds {
     count: AtomicU64,
     high: RandomState,
@@ -13,19 +14,10 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    pub fn new() -> Self {
-        Self { count: AtomicU64::new(0), high: RandomState::default(), low: RandomState::default() }
-    }
-
     /// A UUID of version 4.
     pub fn next(&self) -> String {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
-        let hash = |state: &RandomState| {
-            let mut hasher = state.build_hasher();
-            hasher.write_u64(count);
-            hasher.finish()
-        };
-        let (high, low) = (hash(&self.high), hash(&self.low));
+        let (high, low) = (self.high.hash_one(count), self.low.hash_one(count));
         format!(
             "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,
@@ -37,19 +29,13 @@ impl RequestIds {
     }
 }
 
-impl Default for RequestIds {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn ids_are_uuids_and_differ() {
-        let ids = RequestIds::new();
+        let ids = RequestIds::default();
         let mut seen: Vec<String> = (0..1000).map(|_| ids.next()).collect();
         assert!(
             seen.iter()

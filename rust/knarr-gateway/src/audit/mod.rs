@@ -56,14 +56,14 @@ pub(crate) fn current() -> Option<Arc<Trail>> {
     TRAIL.try_with(Clone::clone).ok().flatten()
 }
 
-/// Calls `note` if the current request is audited.
-pub(crate) fn with_current<T>(note: impl FnOnce(&Trail) -> T) -> Option<T> {
-    TRAIL.try_with(|trail| trail.as_deref().map(note)).ok().flatten()
+/// Calls `record` if the current request is audited.
+pub(crate) fn with_current<T>(record: impl FnOnce(&Trail) -> T) -> Option<T> {
+    TRAIL.try_with(|trail| trail.as_deref().map(record)).ok().flatten()
 }
 
 /// Runs an upgraded connection. The current request is complete when that has ended.
 pub(crate) fn spawn_stream(stream: impl Future<Output = ()> + Send + 'static) {
-    tokio::spawn(with_trail(current(), stream));
+    crate::task::spawn(with_trail(current(), stream));
 }
 
 /// Runs an in-process request, and records its response in the trail.
@@ -91,16 +91,6 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub(crate) fn new(
-        policy: Policy,
-        queues: Vec<Arc<Queue>>,
-        authorizer: Arc<Authorizer>,
-        types: Arc<TypeTable>,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self { policy, queues, authorizer, types, clock, ids: RequestIds::new(), hasher: RandomState::new() }
-    }
-
     /// Returns whose queue share an event uses: the target's namespace for components and nodes, otherwise the user,
     /// because a tenant can name any namespace in a forbidden request.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
@@ -125,10 +115,10 @@ impl Audit {
         version: &str,
         allowed: bool,
     ) -> Option<Arc<Trail>> {
-        let treatment = self.policy.settings_for(Some(user), attributes)?;
+        let settings = self.policy.settings_for(Some(user), attributes)?;
         let (id, uri) = (self.ids.next(), path_of(&attributes.target, version));
         let origin = Origin { id: id.as_bytes(), uri: &uri, verb: attributes.verb, headers: None, address: None };
-        let trail = Trail::begin(self, treatment, self.clock.wall(), &origin, Some(user), (attributes, version), false);
+        let trail = Trail::begin(self, settings, self.clock.wall(), &origin, Some(user), (attributes, version), false);
         trail.record_authorization(user, attributes, if allowed { Verdict::Allow } else { Verdict::Forbid });
         Some(trail)
     }
@@ -203,7 +193,7 @@ impl<'a> PendingRequest<'a> {
         let unusual = (info.verb.is_empty() && info.resource.is_none()).then(|| parts.method.as_str().to_lowercase());
         let routed = normalized_path(info);
         let mut attributes = info.attributes();
-        let treatment = if info.alias.is_some() {
+        let settings = if info.alias.is_some() {
             audit.policy.settings_for_alias(user, &attributes, routed.as_deref().unwrap_or(info.path))?
         } else {
             attributes.target = routed.as_deref().map_or(attributes.target, Target::Path);
@@ -219,7 +209,7 @@ impl<'a> PendingRequest<'a> {
         };
         let version = info.effective_resource().map_or("", |found| &found.version);
         let streams = info.verb == "watch" || info.effective_resource().is_some_and(route::is_proxied);
-        Some(Trail::begin(audit, treatment, received, &origin, user, (&attributes, version), streams))
+        Some(Trail::begin(audit, settings, received, &origin, user, (&attributes, version), streams))
     }
 }
 

@@ -57,7 +57,7 @@ struct GroupResources {
 #[derive(Debug)]
 struct Rule {
     /// None if the rule has the level None.
-    treatment: Option<AuditSettings>,
+    settings: Option<AuditSettings>,
     users: Vec<String>,
     groups: Vec<String>,
     verbs: Vec<String>,
@@ -94,7 +94,7 @@ impl Policy {
                 names: strings_at(of, "resourceNames"),
             });
             Rule {
-                treatment: level.map(|level| AuditSettings {
+                settings: level.map(|level| AuditSettings {
                     level,
                     omitted: Stage::ALL.map(|stage| omitted.iter().any(|name| name == stage.name())),
                     omits_managed_fields: managed_fields.unwrap_or(false),
@@ -113,7 +113,7 @@ impl Policy {
     /// Returns None if the request is not audited. `user` is the sender before impersonation, or None if authentication
     /// failed.
     pub(crate) fn settings_for(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<AuditSettings> {
-        self.matching_rule(user, request)?.treatment
+        self.matching_rule(user, request)?.settings
     }
 
     /// Like `settings_for`, for a path that is an alias of a resource. Rules for the path apply only if no rule records
@@ -126,8 +126,8 @@ impl Policy {
     ) -> Option<AuditSettings> {
         let by_path = Attributes { verb: request.verb, target: Target::Path(path) };
         match self.matching_rule(user, request) {
-            Some(rule) if rule.treatment.is_some() || !rule.resources.is_empty() || !rule.namespaces.is_empty() => {
-                rule.treatment
+            Some(rule) if rule.settings.is_some() || !rule.resources.is_empty() || !rule.namespaces.is_empty() => {
+                rule.settings
             }
             _ => self.settings_for(user, &by_path),
         }

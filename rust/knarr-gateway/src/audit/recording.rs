@@ -19,8 +19,15 @@ use crate::wire::reply::Reply;
 impl Gateway {
     /// Audits all requests from now on. Returns None if auditing was already started.
     pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
-        let types = self.machinery.types().clone();
-        let audit = Arc::new(Audit::new(policy, queues, self.authorizer.clone(), types, self.clock.clone()));
+        let audit = Arc::new(Audit {
+            policy,
+            queues,
+            authorizer: self.authorizer.clone(),
+            types: self.machinery.types().clone(),
+            clock: self.clock.clone(),
+            ids: Default::default(),
+            hasher: Default::default(),
+        });
         self.audit.set(audit.clone()).ok()?;
         let shown = audit.clone();
         self.metrics.add_source(Box::new(move |out| shown.write_metrics(out)));

@@ -40,14 +40,14 @@ pub(crate) enum Verdict {
     LeftToHandler,
 }
 
-/// What becomes known while the request is processed. The byte strings are JSON, or empty.
+/// The event fields that are filled in during the request. The byte strings are JSON, or empty.
 #[derive(Default)]
 struct EventDetails {
     impersonated: Vec<u8>,
     object: Option<ObjectRef>,
     authorization: Option<(Verdict, String)>,
     annotations: Vec<(Cow<'static, str>, String)>,
-    /// 0: there is no response yet.
+    /// The response code; 0 until there is a response.
     code: u16,
     status: Vec<u8>,
     request: Vec<u8>,
@@ -59,7 +59,7 @@ struct EventDetails {
 pub struct Trail {
     audit: Arc<Audit>,
     tenant: TenantId,
-    treatment: AuditSettings,
+    settings: AuditSettings,
     received: WallTime,
     /// The JSON prefix of all events. The next two fields are offsets into it.
     head: Vec<u8>,
@@ -71,13 +71,13 @@ pub struct Trail {
     authenticated: bool,
     /// Whether the response is an API object. Other responses may contain keys, and are never recorded.
     returns_object: bool,
-    findings: Mutex<EventDetails>,
+    details: Mutex<EventDetails>,
 }
 
 impl Trail {
     pub(super) fn begin(
         audit: &Arc<Audit>,
-        treatment: AuditSettings,
+        settings: AuditSettings,
         received: WallTime,
         origin: &Origin<'_>,
         user: Option<&User>,
@@ -86,7 +86,7 @@ impl Trail {
     ) -> Arc<Self> {
         let mut head = Vec::with_capacity(768);
         head.extend_from_slice(br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","level":""#);
-        head.extend_from_slice(treatment.level.name().as_bytes());
+        head.extend_from_slice(settings.level.name().as_bytes());
         event::write_field("\",\"auditID\":", &String::from_utf8_lossy(origin.id), &mut head);
         head.extend_from_slice(b",\"stage\":\"");
         let stage_at = head.len();
@@ -103,7 +103,7 @@ impl Trail {
         let trail = Arc::new(Self {
             audit: audit.clone(),
             tenant: audit.tenant_of(user, &attributes.target),
-            treatment,
+            settings,
             received,
             head,
             stage_at,
@@ -111,7 +111,7 @@ impl Trail {
             streams,
             authenticated: user.is_some(),
             returns_object,
-            findings: Mutex::new(EventDetails {
+            details: Mutex::new(EventDetails {
                 object: ObjectRef::new(&attributes.target, version),
                 ..EventDetails::default()
             }),
@@ -123,7 +123,7 @@ impl Trail {
     }
 
     pub(crate) fn record_impersonation(&self, user: &User) {
-        let text = &mut self.findings.lock().impersonated;
+        let text = &mut self.details.lock().impersonated;
         text.clear();
         text.extend_from_slice(b",\"impersonatedUser\":");
         event::write_user(Some(user), text);
@@ -140,14 +140,14 @@ impl Trail {
             },
             Verdict::LeftToHandler => String::new(),
         };
-        self.findings.lock().authorization = Some((verdict, reason));
+        self.details.lock().authorization = Some((verdict, reason));
     }
 
     /// Adds an annotation, unless its key is already set.
     pub(crate) fn annotate(&self, key: impl Into<Cow<'static, str>>, value: String) {
         let key = key.into();
-        let too_detailed = self.treatment.level == Level::Metadata && key.starts_with(PATCH_PREFIX);
-        let annotations = &mut self.findings.lock().annotations;
+        let too_detailed = self.settings.level == Level::Metadata && key.starts_with(PATCH_PREFIX);
+        let annotations = &mut self.details.lock().annotations;
         if !too_detailed && key != DECISION && key != REASON && annotations.iter().all(|(known, _)| *known != key) {
             annotations.push((key, value));
         }
@@ -162,26 +162,26 @@ impl Trail {
 
     /// Records the decoded body. Only the first is kept, because a request (an eviction, say) may cause others.
     pub fn record_request(&self, body: RequestBody<'_>) {
-        let findings = &mut *self.findings.lock();
-        if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
+        let details = &mut *self.details.lock();
+        if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut details.object) {
             reference.fill_from_body(object);
         }
-        if self.treatment.level == Level::Metadata || !findings.request.is_empty() || findings.truncated {
+        if self.settings.level == Level::Metadata || !details.request.is_empty() || details.truncated {
             return;
         }
-        findings.request = match body {
+        details.request = match body {
             RequestBody::Patch(patch) => json::to_vec(patch),
             RequestBody::Object { api_version, kind, object } => {
                 self.json_of(bodies::without_unknown_fields(&self.audit.types, api_version, kind, object))
             }
         };
-        if findings.request.len() > bodies::BYTES_MAX {
-            (findings.request, findings.truncated) = (Vec::new(), true);
+        if details.request.len() > bodies::BYTES_MAX {
+            (details.request, details.truncated) = (Vec::new(), true);
         }
     }
 
     fn json_of(&self, mut object: Value) -> Vec<u8> {
-        if self.treatment.omits_managed_fields {
+        if self.settings.omits_managed_fields {
             bodies::remove_managed_fields(&mut object);
         }
         json::to_vec(&object)
@@ -189,7 +189,7 @@ impl Trail {
 
     /// Whether [`Trail::record_response`] decodes every body, and not only a Status.
     pub(crate) fn records_response(&self) -> bool {
-        self.treatment.level == Level::RequestResponse && self.returns_object
+        self.settings.level == Level::RequestResponse && self.returns_object
     }
 
     /// Records the response. `chunks` is its whole body, or empty for a stream.
@@ -200,14 +200,14 @@ impl Trail {
             .then(|| bodies::decode(&self.audit.types, content_type, &chunks.concat()))
             .flatten();
         let status = decoded.as_ref().and_then(|response| bodies::status_of(response, code));
-        let is_recorded = self.treatment.level == Level::RequestResponse && (self.returns_object || status.is_some());
+        let is_recorded = self.settings.level == Level::RequestResponse && (self.returns_object || status.is_some());
         let response = decoded.filter(|_| is_recorded).map(|response| self.json_of(response));
         {
-            let findings = &mut *self.findings.lock();
-            findings.code = code;
-            findings.status = status.unwrap_or_default();
-            findings.response = response.unwrap_or_default();
-            findings.truncated |= is_recorded && bytes > bodies::BYTES_MAX;
+            let details = &mut *self.details.lock();
+            details.code = code;
+            details.status = status.unwrap_or_default();
+            details.response = response.unwrap_or_default();
+            details.truncated |= is_recorded && bytes > bodies::BYTES_MAX;
         }
         if self.streams && self.authenticated {
             self.emit(Stage::ResponseStarted);
@@ -220,19 +220,19 @@ impl Trail {
     }
 
     fn emit(&self, stage: Stage) {
-        if self.treatment.omitted[stage as usize] {
+        if self.settings.omitted[stage as usize] {
             return;
         }
         let now = if stage == Stage::RequestReceived { self.received } else { self.audit.clock.wall() };
-        let findings = &*self.findings.lock();
-        let body_bytes = findings.request.len() + findings.response.len();
+        let details = &*self.details.lock();
+        let body_bytes = details.request.len() + details.response.len();
         let mut line = LINE.take();
         let mut written = None;
         for queue in &self.audit.queues {
             let with_bodies = body_bytes == 0 || queue.has_room_for_bodies(self.tenant, body_bytes);
             if written.replace(with_bodies) != Some(with_bodies) {
                 line.clear();
-                self.write(stage, now, findings, with_bodies, &mut line);
+                self.write(stage, now, details, with_bodies, &mut line);
             }
             queue.push(self.tenant, &line);
         }
@@ -241,24 +241,24 @@ impl Trail {
         }
     }
 
-    fn write(&self, stage: Stage, now: WallTime, findings: &EventDetails, with_bodies: bool, out: &mut Vec<u8>) {
+    fn write(&self, stage: Stage, now: WallTime, details: &EventDetails, with_bodies: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head[..self.stage_at]);
         out.extend_from_slice(stage.name().as_bytes());
         out.extend_from_slice(&self.head[self.stage_at..self.impersonated_at]);
-        out.extend_from_slice(&findings.impersonated);
+        out.extend_from_slice(&details.impersonated);
         out.extend_from_slice(&self.head[self.impersonated_at..]);
-        if let Some(object) = &findings.object {
+        if let Some(object) = &details.object {
             object.write(out);
         }
-        if !findings.status.is_empty() {
+        if !details.status.is_empty() {
             out.extend_from_slice(b",\"responseStatus\":");
-            out.extend_from_slice(&findings.status);
-        } else if let Ok(code) = http::StatusCode::from_u16(findings.code) {
+            out.extend_from_slice(&details.status);
+        } else if let Ok(code) = http::StatusCode::from_u16(details.code) {
             out.extend_from_slice(br#","responseStatus":{"metadata":{},"code":"#);
             out.extend_from_slice(code.as_str().as_bytes());
             out.push(b'}');
         }
-        for (name, body) in [(",\"requestObject\":", &findings.request), (",\"responseObject\":", &findings.response)] {
+        for (name, body) in [(",\"requestObject\":", &details.request), (",\"responseObject\":", &details.response)] {
             if with_bodies && !body.is_empty() {
                 out.extend_from_slice(name.as_bytes());
                 out.extend_from_slice(body);
@@ -266,18 +266,18 @@ impl Trail {
         }
         event::write_time(",\"requestReceivedTimestamp\":", self.received, out);
         event::write_time(",\"stageTimestamp\":", now, out);
-        write_annotations(findings, findings.truncated || !with_bodies, out);
+        write_annotations(details, details.truncated || !with_bodies, out);
         out.extend_from_slice(b"}\n");
     }
 }
 
-fn write_annotations(findings: &EventDetails, truncated: bool, out: &mut Vec<u8>) {
-    if findings.authorization.is_none() && findings.annotations.is_empty() && !truncated {
+fn write_annotations(details: &EventDetails, truncated: bool, out: &mut Vec<u8>) {
+    if details.authorization.is_none() && details.annotations.is_empty() && !truncated {
         return;
     }
     out.extend_from_slice(b",\"annotations\":{");
-    if let Some((verdict, reason)) = &findings.authorization {
-        let before = match (verdict, findings.code) {
+    if let Some((verdict, reason)) = &details.authorization {
+        let before = match (verdict, details.code) {
             (Verdict::Forbid, _) | (Verdict::LeftToHandler, 403) => {
                 r#""authorization.k8s.io/decision":"forbid","authorization.k8s.io/reason":"#
             }
@@ -286,7 +286,7 @@ fn write_annotations(findings: &EventDetails, truncated: bool, out: &mut Vec<u8>
         event::write_field(before, reason, out);
         out.push(b',');
     }
-    for (key, value) in &findings.annotations {
+    for (key, value) in &details.annotations {
         json::write_str(key, out);
         event::write_field(":", value, out);
         out.push(b',');
@@ -304,7 +304,7 @@ impl Drop for Trail {
             self.record_status(&Status::internal("the server panicked"));
             return self.emit(Stage::Panic);
         }
-        if self.findings.get_mut().code == 0 {
+        if self.details.get_mut().code == 0 {
             self.record_status(&Status::timeout(
                 "the connection was closed before the response; a write may have succeeded",
             ));

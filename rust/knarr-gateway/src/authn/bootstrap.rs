@@ -74,7 +74,7 @@ mod tests {
     struct Secrets(Value);
 
     impl Objects for Secrets {
-        fn holds(&self, _: &str, _: &str, _: &str, _: &str, _: i64) -> bool {
+        fn is_live(&self, _: &str, _: &str, _: &str, _: &str, _: i64) -> bool {
             false
         }
 

@@ -65,7 +65,7 @@ pub fn impersonate(user: Arc<User>, headers: &HeaderMap, authorizer: &Authorizer
     Ok(Arc::new(acting))
 }
 
-/// The user in the headers. No value may be skipped, because the request would then run with its sender's permissions.
+/// Parses the impersonation headers. An invalid value is an error: skipping it would keep the sender's permissions.
 fn requested_user(headers: &HeaderMap) -> Result<User, Status> {
     let texts = |name: &str| -> Result<Vec<String>, Status> {
         let texts = headers.get_all(name).iter().map(|value| String::from_utf8(value.as_bytes().to_vec()));

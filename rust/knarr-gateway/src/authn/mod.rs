@@ -24,8 +24,8 @@ use crate::request_info::RequestInfo;
 use crate::wire::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, Tokens};
 
-/// The user of the certificate that the server shows to nodes. A node chooses its own address and port, so it can point
-/// the server's proxy at an API server. There the certificate must be worthless, whatever its groups are.
+/// The user in the server's client certificate for nodes. The API always rejects it, because a node chooses its own
+/// address and could point the server's proxy at an API server.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 /// The result of authentication.
@@ -38,7 +38,7 @@ pub enum Identity {
     Refused,
 }
 
-/// A valid client certificate has priority over a token. `now`: seconds since the epoch.
+/// Authenticates a request by its client certificate, or else by its token. `now` is in seconds since the epoch.
 pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: &dyn Objects, now: i64) -> Identity {
     match &peer.certificate {
         PeerCertificate::User { user, .. } if user.name == KUBELET_CLIENT => return Identity::Refused,
@@ -50,10 +50,7 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
         Some((id, secret)) => bootstrap::user(id, secret, now, objects),
         None => tokens.authenticate_peer(peer, &token, now, objects),
     };
-    match found {
-        Some(user) => Identity::User(user),
-        None => Identity::Refused,
-    }
+    found.map_or(Identity::Refused, Identity::User)
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<String> {
@@ -134,7 +131,7 @@ impl StoredObjects<'_> {
 }
 
 impl Objects for StoredObjects<'_> {
-    fn holds(&self, plural: &str, namespace: &str, name: &str, uid: &str, now: i64) -> bool {
+    fn is_live(&self, plural: &str, namespace: &str, name: &str, uid: &str, now: i64) -> bool {
         let Some(record) = self.record(plural, namespace, name) else { return false };
         let Ok(found) = stored::decode(&record.value) else { return false };
         if found.uid() != stored::uid_bytes(uid) {

@@ -42,16 +42,9 @@ const SPKI_HEAD: [u8; 26] = [
 ];
 
 /// An unusable key, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct KeyError(pub String);
-
-impl fmt::Display for KeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for KeyError {}
 
 /// Kubernetes' key id: the hash of the SubjectPublicKeyInfo.
 fn key_id(point: &[u8]) -> String {
@@ -66,7 +59,7 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// From a PKCS#8 PEM (`BEGIN PRIVATE KEY`) of a P-256 key.
+    /// Parses a P-256 key in PKCS#8 PEM (`BEGIN PRIVATE KEY`).
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let wrong = |why: &dyn fmt::Display| KeyError(format!("token signing key: {why}"));
         let key = rustls_pki_types::PrivatePkcs8KeyDer::from_pem_slice(pem).map_err(|error| wrong(&error))?;
@@ -191,7 +184,7 @@ impl Claims {
 /// Checks the objects that a token is bound to.
 pub trait Objects: Send + Sync {
     /// Whether `core/PLURAL/NAMESPACE/NAME` has this uid and was not deleted more than [`DELETION_LEEWAY_SECONDS`] before `now`.
-    fn holds(&self, plural: &str, namespace: &str, name: &str, uid: &str, now: i64) -> bool;
+    fn is_live(&self, plural: &str, namespace: &str, name: &str, uid: &str, now: i64) -> bool;
 
     /// The object `core/PLURAL/NAMESPACE/NAME` as it is now.
     fn read(&self, plural: &str, namespace: &str, name: &str) -> Option<Value>;
@@ -219,7 +212,8 @@ impl Key {
     }
 }
 
-/// Verifies tokens.
+/// Verifies ServiceAccount tokens.
+#[derive(Default)]
 pub struct Tokens {
     issuer: String,
     audiences: Vec<String>,
@@ -232,13 +226,7 @@ pub struct Tokens {
 impl Tokens {
     /// `keys`: the public points (65 bytes) of every key that may have signed a valid token.
     pub fn new(issuer: String, audiences: Vec<String>, keys: Vec<Vec<u8>>) -> Self {
-        let tokens = Self {
-            issuer,
-            audiences,
-            keys: ArcSwap::default(),
-            revocations: Arc::default(),
-            verified: RwLock::default(),
-        };
+        let tokens = Self { issuer, audiences, ..Self::default() };
         tokens.set_keys(keys);
         tokens
     }
@@ -268,16 +256,11 @@ impl Tokens {
         &self.issuer
     }
 
-    /// The user of a bearer token for an API server's own audiences. None: not our token, or no longer valid. `now`:
-    /// seconds since the epoch.
-    pub fn authenticate(&self, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
-        Some(self.validate(token, &self.audiences, now, objects)?.1.clone())
-    }
-
-    /// Like `authenticate`, and the peer's connection ends when the token's key is retired or its node is removed.
+    /// Returns the user of a valid token for the server's audiences. The peer's connection then ends when the token's key
+    /// is retired or its node is removed. `now` is in seconds since the epoch.
     pub fn authenticate_peer(&self, peer: &Peer, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
         let (_, user, credential) = &*self.validate(token, &self.audiences, now, objects)?;
-        peer.connection.tether.add(credential);
+        peer.connection.credentials.add(credential);
         Some(user.clone())
     }
 
@@ -314,16 +297,16 @@ impl Tokens {
         if !claims.audiences.iter().any(|audience| audiences.contains(audience)) {
             return None;
         }
-        let there = |plural: &str, namespace: &str, bound: &BoundObject| {
-            objects.holds(plural, namespace, &bound.name, &bound.uid, now)
+        let exists = |plural: &str, namespace: &str, bound: &BoundObject| {
+            objects.is_live(plural, namespace, &bound.name, &bound.uid, now)
         };
-        let pod = claims.pod.as_ref().is_none_or(|pod| there("pods", &claims.namespace, pod));
+        let pod = claims.pod.as_ref().is_none_or(|pod| exists("pods", &claims.namespace, pod));
         // The node in a pod's token is only informative. It must exist if the token has no pod, or if a removed host
         // may know the token, because pods outlast their Node for a while.
         let is_informative = claims.pod.is_some() && !credential.is_of_former_host();
-        let node = is_informative || claims.node.as_ref().is_none_or(|node| there("nodes", "", node));
-        let secret = claims.secret.as_ref().is_none_or(|secret| there("secrets", &claims.namespace, secret));
-        (pod && node && secret && there("serviceaccounts", &claims.namespace, &claims.account)).then_some(known)
+        let node = is_informative || claims.node.as_ref().is_none_or(|node| exists("nodes", "", node));
+        let secret = claims.secret.as_ref().is_none_or(|secret| exists("secrets", &claims.namespace, secret));
+        (pod && node && secret && exists("serviceaccounts", &claims.namespace, &claims.account)).then_some(known)
     }
 
     /// Checks signature and format, unless the result is cached.
@@ -372,7 +355,7 @@ mod tests {
     struct Uids(Vec<(&'static str, &'static str, &'static str)>);
 
     impl Objects for Uids {
-        fn holds(&self, plural: &str, _namespace: &str, name: &str, uid: &str, _now: i64) -> bool {
+        fn is_live(&self, plural: &str, _namespace: &str, name: &str, uid: &str, _now: i64) -> bool {
             self.0.contains(&(plural, name, uid))
         }
 
@@ -401,17 +384,17 @@ mod tests {
         let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
         let token = signer.sign(claims("").as_bytes()).expect("signed");
-        let user = tokens.authenticate(&token, 1500, &all).expect("good");
+        let (user, _) = tokens.review(&token, &[], 1500, &all).expect("good");
         assert_eq!(user.name, "system:serviceaccount:ns:sa");
         assert_eq!(user.groups, ["system:serviceaccounts", "system:serviceaccounts:ns", "system:authenticated"]);
         assert!(user.extra.contains(&("authentication.kubernetes.io/pod-name".to_owned(), vec!["p".to_owned()])));
         // Time.
-        assert!(tokens.authenticate(&token, 999, &all).is_none());
-        assert!(tokens.authenticate(&token, 2000, &all).is_none());
+        assert!(tokens.review(&token, &[], 999, &all).is_none());
+        assert!(tokens.review(&token, &[], 2000, &all).is_none());
         // The bound objects are always checked, even if the signature is cached.
-        assert!(tokens.authenticate(&token, 1500, &Uids(vec![("serviceaccounts", "sa", "u1")])).is_none());
+        assert!(tokens.review(&token, &[], 1500, &Uids(vec![("serviceaccounts", "sa", "u1")])).is_none());
         let reborn = Uids(vec![("serviceaccounts", "sa", "u9"), ("pods", "p", "u2")]);
-        assert!(tokens.authenticate(&token, 1500, &reborn).is_none());
+        assert!(tokens.review(&token, &[], 1500, &reborn).is_none());
         // Audience, issuer, subject.
         for change in [
             r#""aud":["https://k"]=>"aud":["other"]"#,
@@ -419,7 +402,7 @@ mod tests {
             "account:ns:sa=>account:ns:root",
         ] {
             let token = signer.sign(claims(change).as_bytes()).expect("signed");
-            assert!(tokens.authenticate(&token, 1500, &all).is_none(), "{change}");
+            assert!(tokens.review(&token, &[], 1500, &all).is_none(), "{change}");
         }
         let other = signer.sign(claims(r#"["https://k"]=>["vault","db"]"#).as_bytes()).expect("signed");
         let (_, audiences) = tokens.review(&other, &["db".to_owned()], 1500, &all).expect("good for the database");
@@ -432,7 +415,7 @@ mod tests {
         let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![old.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
         let signed = [&old, &new].map(|signer| signer.sign(claims("").as_bytes()).expect("signed"));
-        let accepted = || signed.each_ref().map(|token| tokens.authenticate(token, 1500, &all).is_some());
+        let accepted = || signed.each_ref().map(|token| tokens.review(token, &[], 1500, &all).is_some());
         assert_eq!(accepted(), [true, false]);
         tokens.set_keys(vec![new.public_key(), new.public_key(), old.public_key()]);
         assert_eq!((accepted(), tokens.jwks().matches("\"kid\"").count()), ([true, true], 2));
@@ -448,7 +431,7 @@ mod tests {
         let token = signer.sign(on_node.as_bytes()).expect("signed");
         let accepted = |node| {
             let objects = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2"), ("nodes", "n", node)]);
-            tokens.authenticate(&token, 1500, &objects).is_some()
+            tokens.review(&token, &[], 1500, &objects).is_some()
         };
         assert_eq!(["u3", "another"].map(accepted), [true, true]);
         tokens.revocations.set_valid_from("n", 1001);
@@ -460,17 +443,17 @@ mod tests {
         let (ours, theirs) = (signer(), signer());
         let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![ours.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
-        assert!(tokens.authenticate(&theirs.sign(claims("").as_bytes()).expect("signed"), 1500, &all).is_none());
+        assert!(tokens.review(&theirs.sign(claims("").as_bytes()).expect("signed"), &[], 1500, &all).is_none());
         let token = ours.sign(claims("").as_bytes()).expect("signed");
         let forged = claims("account:ns:sa=>account:ns:sb");
         let parts: Vec<&str> = token.split('.').collect();
         assert!(
-            tokens.authenticate(&format!("{}.{}.{}", parts[0], BASE64.encode(forged), parts[2]), 1500, &all).is_none()
+            tokens.review(&format!("{}.{}.{}", parts[0], BASE64.encode(forged), parts[2]), &[], 1500, &all).is_none()
         );
         let none = BASE64.encode(r#"{"alg":"none"}"#);
-        assert!(tokens.authenticate(&format!("{none}.{}.", parts[1]), 1500, &all).is_none());
+        assert!(tokens.review(&format!("{none}.{}.", parts[1]), &[], 1500, &all).is_none());
         for noise in ["", ".", "..", "a.b.c", "Zm9v.YmFy.YmF6"] {
-            assert!(tokens.authenticate(noise, 1500, &all).is_none(), "{noise}");
+            assert!(tokens.review(noise, &[], 1500, &all).is_none(), "{noise}");
         }
     }
 }

@@ -18,8 +18,8 @@ pub struct Subject {
     pub host: Option<(String, i64)>,
 }
 
-/// The host in the subject's dnQualifier, `NAME:TIME`, which no signing request can choose. A kubelet's certificate, or
-/// one of an earlier release, has none: then the node is in the user's name, and the time is that of the signature.
+/// Reads `NAME:TIME` from the subject's dnQualifier, which no signing request can choose. Certificates of kubelets and
+/// earlier releases lack it; for them, this returns the node in the user's name and the time of signing.
 fn host_and_join_time(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
     let stated = certificate.subject().iter_by_oid(&OID_X509_DN_QUALIFIER).find_map(|qualifier| {
         let (name, time) = qualifier.as_str().ok()?.rsplit_once(':')?;
@@ -29,7 +29,7 @@ fn host_and_join_time(certificate: &X509Certificate<'_>, user: &str) -> Option<(
     stated.or_else(|| Some((user.strip_prefix(NODE_PREFIX)?.to_owned(), signed)))
 }
 
-/// None if the certificate contains no name. The chain must have been verified already. Source: apiserver
+/// Parses the subject of a verified certificate. Returns None if it has no common name. Source: apiserver
 /// `pkg/authentication/request/x509`.
 pub fn parse_subject(leaf: &[u8]) -> Option<Subject> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;

@@ -17,8 +17,8 @@ use crate::authz::access;
 use crate::authz::signing_requests;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// The garbage collector changes these without holding a role's rules. Any other change is checked: a label, for example,
-/// can add a role to an aggregated one.
+/// Fields that need no escalation check, because the garbage collector changes them. Labels do need it: they can add a
+/// role to an aggregated role.
 const UNCHECKED_FIELDS: [[&str; 2]; 3] =
     [["metadata", "ownerReferences"], ["metadata", "finalizers"], ["metadata", "managedFields"]];
 
@@ -70,7 +70,7 @@ impl Guard for EscalationGuard {
         audit::with_current(|_| ()).is_some()
     }
 
-    fn received(&self, body: RequestBody<'_>) {
+    fn record_body(&self, body: RequestBody<'_>) {
         audit::with_current(|trail| trail.record_request(body));
     }
 

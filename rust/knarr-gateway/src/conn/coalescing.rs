@@ -21,7 +21,7 @@ const NOTHING: u8 = 0;
 const BOOKMARKS: u8 = 1;
 const OTHERS: u8 = 2;
 
-/// What is about to be written on a connection.
+/// Tracks whether a connection's next write holds only bookmarks.
 #[derive(Clone, Debug, Default)]
 pub struct PendingWrites(Arc<AtomicU8>);
 
@@ -40,21 +40,21 @@ pub struct CoalescingStream<S, G> {
     stream: S,
     /// Lives as long as the stream.
     _guard: G,
-    company: PendingWrites,
+    pending_writes: PendingWrites,
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S, G> CoalescingStream<S, G> {
-    pub fn new(stream: S, company: PendingWrites, guard: G) -> Self {
-        Self { stream, _guard: guard, company, waiting: None }
+    pub fn new(stream: S, pending_writes: PendingWrites, guard: G) -> Self {
+        Self { stream, _guard: guard, pending_writes, waiting: None }
     }
 
     /// Ready when it is time to write.
     fn poll_delay(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.company.0.swap(NOTHING, Ordering::Relaxed) == BOOKMARKS {
+        if self.pending_writes.0.swap(NOTHING, Ordering::Relaxed) == BOOKMARKS {
             let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(BOOKMARK_DELAY)));
             if waiting.as_mut().poll(cx).is_pending() {
-                self.company.add_bookmark();
+                self.pending_writes.add_bookmark();
                 return Poll::Pending;
             }
         }
@@ -109,16 +109,16 @@ mod tests {
     #[tokio::test]
     async fn bookmarks_wait_and_everything_else_takes_them_along() {
         let (near, mut far) = tokio::io::duplex(1024);
-        let company = PendingWrites::default();
-        let mut connection = CoalescingStream::new(near, company.clone(), ());
+        let pending_writes = PendingWrites::default();
+        let mut connection = CoalescingStream::new(near, pending_writes.clone(), ());
         let began = Instant::now();
-        company.add_bookmark();
+        pending_writes.add_bookmark();
         connection.write_all(b"a").await.expect("written");
         assert!(began.elapsed() >= BOOKMARK_DELAY);
-        company.add_bookmark();
+        pending_writes.add_bookmark();
         assert!(connection.write_all(b"b").now_or_never().is_none());
-        company.add_urgent();
-        company.add_bookmark();
+        pending_writes.add_urgent();
+        pending_writes.add_bookmark();
         connection.write_all(b"bc").now_or_never().expect("without waiting").expect("written");
         let mut got = [0; 3];
         far.read_exact(&mut got).await.expect("read");

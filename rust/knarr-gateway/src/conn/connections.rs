@@ -30,7 +30,7 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of authenticated connections to scan for an idle one when a new connection arrives.
 const IDLE_SEARCH_MAX: usize = 256;
 
-/// What a stream holds until it ends.
+/// Keeps a stream's usage counted, its connection busy and its audit trail open until it ends.
 #[derive(Default)]
 pub struct StreamGuard {
     pub usage: Option<Usage>,
@@ -144,7 +144,7 @@ impl Connections {
             task: OnceLock::new(),
             owner: OnceLock::new(),
             upgraded_usage: Mutex::default(),
-            tether: Arc::default(),
+            credentials: Arc::default(),
         });
         let of_host = state.anonymous.entry(host).or_default();
         let rank = if *of_host < ANONYMOUS_PER_ADDRESS { EvictionRank::Anonymous } else { EvictionRank::Surplus };
@@ -165,7 +165,7 @@ pub struct Connection {
     /// Set by the first authenticated request. It counts the connection for a client that has limits.
     owner: OnceLock<Option<Usage>>,
     pub(crate) upgraded_usage: Mutex<Vec<Usage>>,
-    pub(crate) tether: Arc<ConnectionCredentials>,
+    pub(crate) credentials: Arc<ConnectionCredentials>,
 }
 
 impl std::fmt::Debug for Connection {
@@ -175,7 +175,7 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Names the task that is aborted to close the connection.
+    /// Sets the task that is aborted to close the connection.
     pub(crate) fn set_task(&self, task: AbortHandle) {
         self.task.get_or_init(|| task);
     }
@@ -203,7 +203,7 @@ impl Connection {
         RequestGuard(self.clone())
     }
 
-    /// The connection now carries another protocol, and is never idle again.
+    /// Marks the connection as permanently busy, after a protocol upgrade.
     pub(crate) fn mark_upgraded(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }

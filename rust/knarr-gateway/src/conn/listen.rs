@@ -37,7 +37,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// Header bytes of one request: enough for a token and some cookies, many times over.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
-/// A handshake that takes longer is an attack or a dead peer.
+/// The time limit of a TLS handshake. Only an attacker or a dead peer takes longer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1.1 connection is closed after this time without a complete request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
@@ -114,8 +114,12 @@ pub async fn serve(
 ) {
     let all = Connections::default();
     let swept = all.clone();
-    let tethers = move || swept.list().iter().map(|connection| connection.tether.clone()).collect::<Vec<_>>();
-    let sweeping = tokio::spawn(revocable::close_revoked_connections(tethers, [tls.changes(), revocations.changes()]));
+    let list_credentials =
+        move || swept.list().iter().map(|connection| connection.credentials.clone()).collect::<Vec<_>>();
+    let sweeping = crate::task::spawn(revocable::close_revoked_connections(
+        list_credentials,
+        [tls.changes(), revocations.changes()],
+    ));
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {
@@ -134,7 +138,7 @@ pub async fn serve(
         let Some(open) = all.admit(address.ip(), connection_capacity()).await else { continue };
         let (tls, revocations, handler, stop) = (tls.clone(), revocations.clone(), handler.clone(), stop.clone());
         let (counted, drained) = (open.0.clone(), drained.clone());
-        let task = tokio::spawn(async move {
+        let task = crate::task::spawn(async move {
             let _drained = drained;
             serve_connection((tcp, open), address, tls, revocations, handler, stop, grace).await;
         });
@@ -147,24 +151,11 @@ pub async fn serve(
     let _ = tokio::time::timeout(grace, all_gone.recv()).await;
 }
 
-/// Use kernel probes instead of HTTP/2 pings, so that an idle connection needs no timer here.
+/// Enables TCP keep-alive. Unlike HTTP/2 pings, it needs no timer for an idle connection.
 pub(crate) fn enable_keepalive(tcp: &TcpStream) {
-    use std::os::fd::AsRawFd;
-    for (level, option, value) in [
-        (libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1),
-        (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, 60),
-        (libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, 15),
-        (libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 4),
-    ] {
-        let value: libc::c_int = value;
-        // SAFETY: the descriptor stays open during the borrow, and the option's value is the int that setsockopt(2)
-        // expects.
-        #[allow(unsafe_code)]
-        unsafe {
-            let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
-            libc::setsockopt(tcp.as_raw_fd(), level, option, std::ptr::from_ref(&value).cast(), size);
-        }
-    }
+    let probes = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15));
+    // Ignore errors: the connection also works without probes.
+    let _ = socket2::SockRef::from(tcp).set_tcp_keepalive(&probes.with_retries(4));
 }
 
 async fn serve_connection(
@@ -186,14 +177,19 @@ async fn serve_connection(
         None | Some([]) => PeerCertificate::None,
         Some(chain) => PeerCertificate::from_chain(chain, &tls, &revocations).unwrap_or(PeerCertificate::Invalid),
     };
-    let tether = open.0.tether.clone();
+    let credentials = open.0.credentials.clone();
     if let PeerCertificate::User { credential, .. } = &certificate {
-        tether.add(credential);
+        credentials.add(credential);
     }
     let h2 = session.alpn_protocol() == Some(b"h2");
-    let (turn, company) = (CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed), PendingWrites::default());
-    let peer =
-        Arc::new(Peer { address, certificate, turn, pending_writes: company.clone(), connection: open.0.clone() });
+    let (turn, pending_writes) = (CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed), PendingWrites::default());
+    let peer = Arc::new(Peer {
+        address,
+        certificate,
+        turn,
+        pending_writes: pending_writes.clone(),
+        connection: open.0.clone(),
+    });
     let service = service_fn(move |request| {
         let (answer, peer) = (handler(peer.clone(), request), peer.clone());
         async move {
@@ -207,7 +203,11 @@ async fn serve_connection(
             Ok::<_, std::convert::Infallible>(answer)
         }
     });
-    let io = TokioIo::new(CoalescingStream::new(RevocableStream { stream, tether: tether.clone() }, company, open));
+    let io = TokioIo::new(CoalescingStream::new(
+        RevocableStream { stream, credentials: credentials.clone() },
+        pending_writes,
+        open,
+    ));
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
@@ -217,12 +217,12 @@ async fn serve_connection(
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_BYTES_MAX);
         let connection = builder.serve_connection(io, service);
-        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &credentials, grace).await;
     } else {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(SEND_BUFFER_BYTES);
         let connection = builder.serve_connection(io, service).with_upgrades();
-        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &credentials, grace).await;
     }
 }
 
@@ -232,7 +232,7 @@ async fn drive_until_stopped<C, E>(
     connection: C,
     shut_down: impl FnOnce(std::pin::Pin<&mut C>),
     mut stop: watch::Receiver<bool>,
-    tether: &ConnectionCredentials,
+    credentials: &ConnectionCredentials,
     grace: Duration,
 ) where
     C: Future<Output = Result<(), E>>,
@@ -241,7 +241,7 @@ async fn drive_until_stopped<C, E>(
     let stopped = tokio::select! {
         _ = &mut connection => false,
         _ = stop.wait_for(|stop| *stop) => true,
-        () = tether.wait_for_revocation() => true,
+        () = credentials.wait_for_revocation() => true,
     };
     if stopped {
         shut_down(connection.as_mut());

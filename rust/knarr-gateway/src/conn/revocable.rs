@@ -33,7 +33,7 @@ pub struct ConnectionCredentials {
 }
 
 impl ConnectionCredentials {
-    /// The connection ends when this credential is revoked.
+    /// Tracks a credential, so that revoking it ends the connection.
     pub fn add(&self, credential: &Credential) {
         let mut credentials = self.credentials.lock();
         if credentials.len() < CREDENTIALS_MAX && !credentials.iter().any(|known| known.covers(credential)) {
@@ -67,7 +67,7 @@ impl ConnectionCredentials {
 
 /// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
 pub async fn close_revoked_connections(
-    tethers: impl Fn() -> Vec<Arc<ConnectionCredentials>>,
+    list_credentials: impl Fn() -> Vec<Arc<ConnectionCredentials>>,
     mut changes: [watch::Receiver<()>; 2],
 ) {
     let [authorities, revocations] = &mut changes;
@@ -80,7 +80,7 @@ pub async fn close_revoked_connections(
             return;
         }
         loop {
-            let ending = tethers().iter().filter(|tether| tether.close_if_revoked()).count();
+            let ending = list_credentials().iter().filter(|credentials| credentials.close_if_revoked()).count();
             // Sleep even if no connection is closing, so that a thousand joins do not cause a thousand sweeps.
             tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
             if ending == 0 {
@@ -93,20 +93,20 @@ pub async fn close_revoked_connections(
 /// A stream that fails after one of its credentials was revoked.
 pub struct RevocableStream<S> {
     pub stream: S,
-    pub tether: Arc<ConnectionCredentials>,
+    pub credentials: Arc<ConnectionCredentials>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
-        self.tether.reader.register(cx.waker());
-        self.tether.require_intact()?;
+        self.credentials.reader.register(cx.waker());
+        self.credentials.require_intact()?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        self.tether.require_intact()?;
+        self.credentials.require_intact()?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -115,7 +115,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        self.tether.require_intact()?;
+        self.credentials.require_intact()?;
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
@@ -142,17 +142,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_revoked_stream_is_asked_to_end_and_then_fails() {
-        let (tether, issuer) = (Arc::new(ConnectionCredentials::default()), Issuer::default());
-        tether.add(&Credential { issuer: issuer.clone(), holder: None });
+        let (credentials, issuer) = (Arc::new(ConnectionCredentials::default()), Issuer::default());
+        credentials.add(&Credential { issuer: issuer.clone(), holder: None });
         let (near, _far) = tokio::io::duplex(16);
-        let (mut reader, mut writer) = tokio::io::split(RevocableStream { stream: near, tether: tether.clone() });
+        let (mut reader, mut writer) =
+            tokio::io::split(RevocableStream { stream: near, credentials: credentials.clone() });
         let reading = tokio::spawn(async move { reader.read_u8().await });
         tokio::task::yield_now().await;
-        assert!(!tether.close_if_revoked());
+        assert!(!credentials.close_if_revoked());
         issuer.retire();
-        assert!(tether.close_if_revoked() && tether.wait_for_revocation().now_or_never().is_some());
+        assert!(credentials.close_if_revoked() && credentials.wait_for_revocation().now_or_never().is_some());
         assert!(writer.write_all(b"a").await.is_ok());
-        assert!(!tether.close_if_revoked());
+        assert!(!credentials.close_if_revoked());
         assert!(reading.await.expect("no panic").is_err() && writer.write_all(b"b").await.is_err());
     }
 }

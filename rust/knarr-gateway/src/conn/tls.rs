@@ -4,7 +4,6 @@
 //! The crypto provider (ring) is passed explicitly everywhere, because rustls panics if it has to choose between two
 //! providers in one process.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,17 +20,10 @@ use tokio::sync::watch;
 
 use crate::authn::revocation::Issuer;
 
-/// Certificates or keys are not usable: which ones and why, on one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A one-line message about an unusable certificate or key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct TlsError(pub String);
-
-impl fmt::Display for TlsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for TlsError {}
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -93,7 +85,7 @@ impl ClientTrust {
     fn new(
         client_ca: &[u8],
         known: &[Authority],
-        ours: Arc<Certificate>,
+        own_certificate: Arc<Certificate>,
         alpn: Vec<Vec<u8>>,
     ) -> Result<Self, TlsError> {
         let verifier = |list| ClientVerifier::new(list).map_err(|error| TlsError(format!("client CA: {error}")));
@@ -102,7 +94,7 @@ impl ClientTrust {
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError(error.to_string()))?
             .with_client_cert_verifier(Arc::new(verifier(all.clone())?))
-            .with_cert_resolver(ours);
+            .with_cert_resolver(own_certificate);
         config.alpn_protocols = alpn;
         // Send one session ticket; the default of two costs a write that none of our clients needs.
         config.send_tls13_tickets = 1;
@@ -163,8 +155,8 @@ impl ServerTls {
 
 /// Settings for connections to kubelets: their certificates are verified with `ca`, and we present ours.
 pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
-    let ours = SingleCertAndKey::from(certified_key(certificate, key, "kubelet client certificate")?);
-    Ok(Arc::new(client_builder(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(ours))))
+    let own_certificate = SingleCertAndKey::from(certified_key(certificate, key, "kubelet client certificate")?);
+    Ok(Arc::new(client_builder(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(own_certificate))))
 }
 
 /// Settings for connections to pods. Any certificate is accepted, because we cannot verify them.
@@ -187,15 +179,15 @@ pub fn config_with_ca_file(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>
 /// Settings for connections to aggregated API servers. ca: as for [`config_with_ca`]; None accepts any certificate.
 pub(crate) fn front_proxy_config(
     ca: Option<&[u8]>,
-    ours: Option<Arc<CertifiedKey>>,
+    own_certificate: Option<Arc<CertifiedKey>>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = client_builder(match ca {
         None => ServerVerifier::insecure(),
         Some([]) => ServerVerifier::system(),
         Some(ca) => verifier(ca, "caBundle")?,
     })?;
-    Ok(Arc::new(match ours {
-        Some(ours) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(ours))),
+    Ok(Arc::new(match own_certificate {
+        Some(own_certificate) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own_certificate))),
         None => builder.with_no_client_auth(),
     }))
 }

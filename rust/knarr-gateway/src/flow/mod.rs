@@ -51,8 +51,9 @@ pub struct FlowLimits {
     pub connections: usize,
     /// Watches, logs and proxied requests of one client.
     pub streams: usize,
-    /// Requests per second of one client, and how many more it may send after a pause.
+    /// Requests per second of one client.
     pub rate: u32,
+    /// Additional requests that a client may send after a pause.
     pub burst: u32,
 }
 
@@ -85,13 +86,13 @@ pub struct Flow {
 pub struct Permit {
     _seat: Option<Seat>,
     _counted: Option<InFlightGuard>,
-    by: Option<Uids>,
+    uids: Option<Uids>,
 }
 
 impl Permit {
     /// Adds headers to the response that name the matching schema and level.
     pub fn add_headers(&self, headers: &mut HeaderMap) {
-        if let Some((schema, level)) = self.by.as_ref().filter(|(schema, _)| !schema.is_empty()) {
+        if let Some((schema, level)) = self.uids.as_ref().filter(|(schema, _)| !schema.is_empty()) {
             headers.insert(SCHEMA_UID, schema.clone());
             headers.insert(LEVEL_UID, level.clone());
         }
@@ -125,18 +126,18 @@ impl Flow {
     pub fn request_seat(
         self: &Arc<Self>,
         user: &User,
-        about: &Attributes<'_>,
+        attributes: &Attributes<'_>,
         mutating: bool,
         long_running: bool,
     ) -> SeatRequest {
-        let asked = (!long_running).then(|| {
+        let outcome = (!long_running).then(|| {
             let table = self.table.load();
-            let sorted = table.classify(user, about);
-            let asked = self.seats.request(sorted.level, &sorted.flow);
-            let full = matches!(asked, SeatOutcome::Waits(_) | SeatOutcome::Refused).then(|| sorted.level.clone());
-            (sorted.by.clone(), asked, full)
+            let class = table.classify(user, attributes);
+            let outcome = self.seats.request(class.level, &class.flow);
+            let full = matches!(outcome, SeatOutcome::Waits(_) | SeatOutcome::Refused).then(|| class.level.clone());
+            (class.uids.clone(), outcome, full)
         });
-        SeatRequest { flow: self.clone(), asked, mutating }
+        SeatRequest { flow: self.clone(), outcome, mutating }
     }
 
     /// Appends the flow control metrics.
@@ -156,17 +157,19 @@ impl Flow {
 pub struct SeatRequest {
     flow: Arc<Flow>,
     /// The level's name is set only if it had no free seat.
-    asked: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
+    outcome: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
     mutating: bool,
 }
 
 impl SeatRequest {
     /// Waits for the seat. Errors: 429 if the level accepts no more requests, or if its queues do not move.
     pub async fn acquire(self) -> Result<Permit, Status> {
-        let Self { flow, asked, mutating } = self;
-        let Some((by, asked, level)) = asked else { return Ok(Permit { _seat: None, _counted: None, by: None }) };
+        let Self { flow, outcome, mutating } = self;
+        let Some((uids, outcome, level)) = outcome else {
+            return Ok(Permit { _seat: None, _counted: None, uids: None });
+        };
         let level = level.as_deref().unwrap_or_default();
-        let seat = match asked {
+        let seat = match outcome {
             SeatOutcome::Exempt => None,
             SeatOutcome::Taken(seat) => Some(seat),
             SeatOutcome::Refused => return Err(too_many_requests(level)),
@@ -181,7 +184,7 @@ impl SeatRequest {
             }
         };
         let counted = InFlightGuard::increment(if mutating { &flow.writes } else { &flow.reads });
-        Ok(Permit { _seat: seat, _counted: Some(counted), by: Some(by) })
+        Ok(Permit { _seat: seat, _counted: Some(counted), uids: Some(uids) })
     }
 }
 

@@ -30,7 +30,7 @@ const CATCH_ALL: &str = "catch-all";
 pub struct Classification<'t> {
     pub level: &'t Arc<str>,
     /// The uids of the schema and of the level, for response headers.
-    pub by: &'t (HeaderValue, HeaderValue),
+    pub uids: &'t (HeaderValue, HeaderValue),
     /// Requests of one flow wait in the same queue.
     pub flow: String,
 }
@@ -39,18 +39,16 @@ struct Schema {
     level: Arc<str>,
     uids: (HeaderValue, HeaderValue),
     /// The distinguisher method: ByUser, ByNamespace or empty.
-    flows: Str,
+    distinguisher: Str,
     rules: Vec<Rule>,
 }
 
-#[derive(Clone)]
 struct Rule {
     subjects: Vec<Subject>,
     resources: Vec<ResourceRule>,
-    others: Vec<(Vec<Str>, Vec<Str>)>,
+    non_resources: Vec<(Vec<Str>, Vec<Str>)>,
 }
 
-#[derive(Clone)]
 enum Subject {
     User(Str),
     Group(Str),
@@ -58,7 +56,6 @@ enum Subject {
     Account(Str, Str),
 }
 
-#[derive(Clone)]
 struct ResourceRule {
     verbs: Vec<Str>,
     groups: Vec<Str>,
@@ -75,12 +72,12 @@ impl Table {
         let found = self.0.iter().find(|schema| schema.rules.iter().any(|rule| rule.matches(user, attributes)));
         // Fall back to the last schema, which also covers users without groups.
         let schema = found.unwrap_or(&self.0[self.0.len() - 1]);
-        let flow = match (schema.flows.as_str(), attributes.target) {
+        let flow = match (schema.distinguisher.as_str(), attributes.target) {
             ("ByUser", _) => share_holder(&user.name).to_owned(),
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace.to_owned(),
             _ => String::new(),
         };
-        Classification { level: &schema.level, by: &schema.uids, flow }
+        Classification { level: &schema.level, uids: &schema.uids, flow }
     }
 }
 
@@ -117,7 +114,7 @@ impl Rule {
         Self {
             subjects: list_at(value, "subjects").iter().map(subject).collect(),
             resources: list_at(value, "resourceRules").iter().map(resource).collect(),
-            others: list_at(value, "nonResourceRules").iter().map(other).collect(),
+            non_resources: list_at(value, "nonResourceRules").iter().map(other).collect(),
         }
     }
 
@@ -128,7 +125,7 @@ impl Rule {
     fn matches_target(&self, attributes: &Attributes<'_>) -> bool {
         let verb = attributes.verb;
         match attributes.target {
-            Target::Path(path) => self.others.iter().any(|(verbs, urls)| {
+            Target::Path(path) => self.non_resources.iter().any(|(verbs, urls)| {
                 let below = |url: &Str| url.strip_suffix('*').is_some_and(|start| path.starts_with(start));
                 contains_or_wildcard(verbs, verb) && urls.iter().any(|url| url == path || below(url))
             }),
@@ -267,7 +264,7 @@ impl Feed {
             let schema = Schema {
                 level: wanted.into(),
                 uids: (header(&uid), header(level_uid)),
-                flows: Str::from(spec.str_at(&["distinguisherMethod", "type"])),
+                distinguisher: Str::from(spec.str_at(&["distinguisherMethod", "type"])),
                 rules: list_at(&spec, "rules").iter().map(Rule::from_value).collect(),
             };
             sorted.push((spec.get("matchingPrecedence").and_then(Value::as_i64).unwrap_or(0), name, schema));

@@ -19,8 +19,9 @@ pub enum Level {
     Exempt,
     Limited {
         shares: u32,
-        /// In percent of its own seats: how many free ones others may use, and how many more it may borrow.
+        /// The percentage of the level's seats that other levels may use while they are free.
         lendable: u32,
+        /// The maximum borrowed seats, as a percentage of the level's own.
         borrows: Option<u32>,
         /// Maximum number of waiting requests; 0: requests never wait.
         queued: usize,
@@ -54,8 +55,8 @@ impl Drop for Seat {
 #[derive(Default)]
 struct LevelState {
     /// The level's nominal seats. None for an exempt level.
-    own: Option<usize>,
-    most: usize,
+    nominal: Option<usize>,
+    seats_max: usize,
     queued: usize,
     queued_of_flow: usize,
     busy: usize,
@@ -73,7 +74,7 @@ type Gauge = (&'static str, &'static str, fn(&LevelState) -> usize);
 struct State {
     busy: usize,
     waiting: usize,
-    sent_away: u64,
+    timed_out: u64,
     levels: BTreeMap<Arc<str>, LevelState>,
 }
 
@@ -84,35 +85,35 @@ pub struct Seats {
 
 impl Seats {
     pub fn new(total: usize) -> Self {
-        Self { total, state: Mutex::new(State { busy: 0, waiting: 0, sent_away: 0, levels: BTreeMap::new() }) }
+        Self { total, state: Mutex::new(State { busy: 0, waiting: 0, timed_out: 0, levels: BTreeMap::new() }) }
     }
 
     /// From now on, share the seats among these levels. Requests in progress keep theirs.
     pub fn set_levels(self: &Arc<Self>, levels: &BTreeMap<Arc<str>, Level>) {
         let limited = |level: &Level| if let Level::Limited { shares, .. } = level { *shares as usize } else { 0 };
         let shares = levels.values().map(limited).sum::<usize>().max(1);
-        let own = |level: &Level| (limited(level) * self.total).div_ceil(shares);
+        let nominal = |level: &Level| (limited(level) * self.total).div_ceil(shares);
         let lent = |level: &Level| match level {
-            Level::Limited { lendable, .. } => own(level) * *lendable as usize / 100,
+            Level::Limited { lendable, .. } => nominal(level) * *lendable as usize / 100,
             Level::Exempt => 0,
         };
         let lent_by_all: usize = levels.values().map(lent).sum();
         let mut state = self.state.lock();
         for (name, level) in levels {
-            let standing = state.levels.entry(name.clone()).or_default();
+            let usage = state.levels.entry(name.clone()).or_default();
             match level {
-                Level::Exempt => standing.own = None,
+                Level::Exempt => usage.nominal = None,
                 Level::Limited { borrows, queued, queued_of_flow, .. } => {
-                    let seats = own(level);
+                    let seats = nominal(level);
                     let by_others = lent_by_all - lent(level);
                     let borrowed = borrows.map_or(by_others, |percent| by_others.min(seats * percent as usize / 100));
-                    (standing.own, standing.most) = (Some(seats), seats + borrowed);
-                    (standing.queued, standing.queued_of_flow) = (*queued, *queued_of_flow);
+                    (usage.nominal, usage.seats_max) = (Some(seats), seats + borrowed);
+                    (usage.queued, usage.queued_of_flow) = (*queued, *queued_of_flow);
                 }
             }
         }
         // A deleted level remains until it has no more requests.
-        state.levels.retain(|name, standing| levels.contains_key(name) || standing.busy + standing.waiting > 0);
+        state.levels.retain(|name, usage| levels.contains_key(name) || usage.busy + usage.waiting > 0);
         drop(state);
         self.dispatch(None);
     }
@@ -121,28 +122,28 @@ impl Seats {
     pub fn request(self: &Arc<Self>, level: &Arc<str>, flow: &str) -> SeatOutcome {
         let mut state = self.state.lock();
         let State { busy, waiting, levels, .. } = &mut *state;
-        let Some(standing) = levels.get_mut(level) else { return SeatOutcome::Refused };
-        let Some(own) = standing.own else { return SeatOutcome::Exempt };
-        if standing.waiting == 0 && standing.has_room(own, *busy < self.total) {
-            standing.busy += 1;
+        let Some(usage) = levels.get_mut(level) else { return SeatOutcome::Refused };
+        let Some(nominal) = usage.nominal else { return SeatOutcome::Exempt };
+        if usage.waiting == 0 && usage.has_room(nominal, *busy < self.total) {
+            usage.busy += 1;
             *busy += 1;
             return SeatOutcome::Taken(Seat { seats: self.clone(), level: Some(level.clone()) });
         }
-        let of_flow = standing.flows.get(flow).map_or(0, VecDeque::len);
-        if standing.waiting >= standing.queued || of_flow >= standing.queued_of_flow {
-            standing.refused += 1;
+        let of_flow = usage.flows.get(flow).map_or(0, VecDeque::len);
+        if usage.waiting >= usage.queued || of_flow >= usage.queued_of_flow {
+            usage.refused += 1;
             return SeatOutcome::Refused;
         }
         let (sender, receiver) = oneshot::channel();
-        match standing.flows.get_mut(flow) {
+        match usage.flows.get_mut(flow) {
             Some(queue) => queue.push_back(sender),
             None => {
                 let flow: Arc<str> = flow.into();
-                standing.turns.push_back(flow.clone());
-                standing.flows.insert(flow, VecDeque::from([sender]));
+                usage.turns.push_back(flow.clone());
+                usage.flows.insert(flow, VecDeque::from([sender]));
             }
         }
-        standing.waiting += 1;
+        usage.waiting += 1;
         *waiting += 1;
         SeatOutcome::Waits(receiver)
     }
@@ -154,20 +155,20 @@ impl Seats {
         loop {
             if let Some(level) = ended.take() {
                 *busy -= 1;
-                if let Some(standing) = levels.get_mut(&level) {
-                    standing.busy -= 1;
+                if let Some(usage) = levels.get_mut(&level) {
+                    usage.busy -= 1;
                 }
             }
             if *waiting == 0 {
                 return;
             }
             let free = *busy < self.total;
-            let next = levels.iter_mut().find(|(_, standing)| {
-                standing.waiting > 0 && standing.own.is_none_or(|own| standing.has_room(own, free))
+            let next = levels.iter_mut().find(|(_, usage)| {
+                usage.waiting > 0 && usage.nominal.is_none_or(|nominal| usage.has_room(nominal, free))
             });
-            let Some((name, standing)) = next else { return };
-            let Some(sender) = standing.pop_next_waiter() else { return };
-            standing.busy += 1;
+            let Some((name, usage)) = next else { return };
+            let Some(sender) = usage.pop_next_waiter() else { return };
+            usage.busy += 1;
             *busy += 1;
             *waiting -= 1;
             let seat = Seat { seats: self.clone(), level: Some(name.clone()) };
@@ -181,36 +182,36 @@ impl Seats {
 
     /// A number that changes whenever the queues of a level move.
     pub fn dequeued_count(&self, level: &str) -> u64 {
-        self.state.lock().levels.get(level).map_or(0, |standing| standing.dequeued)
+        self.state.lock().levels.get(level).map_or(0, |usage| usage.dequeued)
     }
 
     pub fn count_timeout(&self) {
-        self.state.lock().sent_away += 1;
+        self.state.lock().timed_out += 1;
     }
 
     pub fn write_metrics(&self, out: &mut String) {
         let state = self.state.lock();
-        let refused = state.levels.values().map(|standing| standing.refused).sum::<u64>() + state.sent_away;
+        let refused = state.levels.values().map(|usage| usage.refused).sum::<u64>() + state.timed_out;
         write_header(out, "apiserver_flowcontrol_rejected_requests_total", "counter", "Requests answered 429.");
         let _ = writeln!(out, "apiserver_flowcontrol_rejected_requests_total {refused}");
         let gauges: [Gauge; 3] = [
-            ("nominal_limit_seats", "Seats of a level's own.", |standing| standing.own.unwrap_or(0)),
-            ("current_executing_seats", "Seats in use.", |standing| standing.busy),
-            ("current_inqueue_requests", "Requests that wait for a seat.", |standing| standing.waiting),
+            ("nominal_limit_seats", "Seats of a level's own.", |usage| usage.nominal.unwrap_or(0)),
+            ("current_executing_seats", "Seats in use.", |usage| usage.busy),
+            ("current_inqueue_requests", "Requests that wait for a seat.", |usage| usage.waiting),
         ];
-        for (name, help, figure) in gauges {
+        for (name, help, value) in gauges {
             let name = format!("apiserver_flowcontrol_{name}");
             write_header(out, &name, "gauge", help);
-            for (level, standing) in &state.levels {
-                let _ = writeln!(out, "{name}{{priority_level=\"{level}\"}} {}", figure(standing));
+            for (level, usage) in &state.levels {
+                let _ = writeln!(out, "{name}{{priority_level=\"{level}\"}} {}", value(usage));
             }
         }
     }
 }
 
 impl LevelState {
-    fn has_room(&self, own: usize, others_leave_some: bool) -> bool {
-        self.busy < own || (others_leave_some && self.busy < self.most)
+    fn has_room(&self, nominal: usize, has_free_seats: bool) -> bool {
+        self.busy < nominal || (has_free_seats && self.busy < self.seats_max)
     }
 
     /// The first request of the next flow in turn.
@@ -243,8 +244,8 @@ mod tests {
         seats
     }
 
-    fn taken(asked: SeatOutcome) -> Option<Seat> {
-        if let SeatOutcome::Taken(seat) = asked { Some(seat) } else { None }
+    fn taken(outcome: SeatOutcome) -> Option<Seat> {
+        if let SeatOutcome::Taken(seat) = outcome { Some(seat) } else { None }
     }
 
     #[test]

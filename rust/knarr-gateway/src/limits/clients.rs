@@ -30,7 +30,7 @@ const SELECTOR_BYTES_PER_WATCH: usize = 256;
 /// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
 const CONNECTIONS_PER_NODE: usize = 32;
-/// Enough to follow the logs of all containers.
+/// Additional streams for each Node: enough to follow the logs of all its containers.
 const STREAMS_PER_NODE: usize = 200;
 /// A user's limit of proxied streams is the stream limit divided by this, since their buffers are larger.
 const PROXIED_DIVISOR: usize = 10;
@@ -86,7 +86,7 @@ pub fn host_address(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Administrators and the cluster's own components, whose load grows with the cluster.
+/// Whether the user is an administrator or a cluster component, whose load grows with the cluster.
 pub fn is_control_plane(user: &User) -> bool {
     user.groups.iter().any(|group| group == MASTERS || group == "system:serviceaccounts:kube-system")
         || matches!(user.name.as_str(), "system:kube-controller-manager" | "system:kube-scheduler")

@@ -15,7 +15,7 @@ use crate::wire::reply::{self, Reply};
 /// Smaller responses are not counted, because the buffers of their connections need as much.
 const SMALL_BYTES: usize = 64 << 10;
 /// The unit in which the budget is counted.
-const PIECE_BYTES: usize = 4 << 10;
+const UNIT_BYTES: usize = 4 << 10;
 
 /// This many users can use their whole share of the budget at once.
 const SHARES: u32 = 4;
@@ -23,7 +23,7 @@ const SHARES: u32 = 4;
 /// A server's memory budget for unread responses.
 pub struct ResponseBudget {
     budget: Shares,
-    pieces_max: u32,
+    units_max: u32,
     /// How long a response waits for space while none of the others is being read.
     wait: Duration,
     /// How long a client may take to read a response.
@@ -32,16 +32,16 @@ pub struct ResponseBudget {
 
 impl ResponseBudget {
     pub fn new(bytes_max: usize, wait: Duration, limit: Duration) -> Self {
-        let pieces_max = u32::try_from(bytes_max / PIECE_BYTES).unwrap_or(u32::MAX).max(SHARES);
-        Self { budget: Shares::new(pieces_max, pieces_max / SHARES), pieces_max, wait, limit }
+        let units_max = u32::try_from(bytes_max / UNIT_BYTES).unwrap_or(u32::MAX).max(SHARES);
+        Self { budget: Shares::new(units_max, units_max / SHARES), units_max, wait, limit }
     }
 
     /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
     /// After a write it gets a 504, because clients repeat a request after a 429.
     pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
-        let Some(pieces) = self.units_needed(&reply) else { return reply };
-        match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
-            Some(room) => self.attach_reservation(reply, room),
+        let Some(units) = self.units_needed(&reply) else { return reply };
+        match Box::pin(self.budget.reserve_unless_stalled(user, units, self.wait)).await {
+            Some(reservation) => self.attach_reservation(reply, reservation),
             None if mutating => {
                 reply::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
             }
@@ -52,41 +52,41 @@ impl ResponseBudget {
     /// Like `hold`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
     pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
-        let Some(pieces) = self.units_needed(&reply) else { return reply };
-        if let Some(room) = self.budget.try_reserve(user, pieces) {
-            return self.attach_reservation(reply, room);
+        let Some(units) = self.units_needed(&reply) else { return reply };
+        if let Some(reservation) = self.budget.try_reserve(user, units) {
+            return self.attach_reservation(reply, reservation);
         }
         drop(reply);
-        let Some(room) = self.budget.reserve_unless_stalled(user, pieces, self.wait).await else {
+        let Some(reservation) = self.budget.reserve_unless_stalled(user, units, self.wait).await else {
             return self.budget_exceeded_reply();
         };
         let reply = build().await;
         // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
-        if self.units_needed(&reply).unwrap_or(0) as usize > 2 * room.units() {
+        if self.units_needed(&reply).unwrap_or(0) as usize > 2 * reservation.units() {
             self.budget_exceeded_reply()
         } else {
-            self.attach_reservation(reply, room)
+            self.attach_reservation(reply, reservation)
         }
     }
 
     /// The budget units that a response needs, capped to leave a share for other users. None for a small response.
     fn units_needed(&self, reply: &Reply) -> Option<u32> {
         let bytes = reply.body().memory_bytes();
-        let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
-        (bytes > SMALL_BYTES).then(|| pieces.min(self.pieces_max - self.pieces_max / SHARES))
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        (bytes > SMALL_BYTES).then(|| units.min(self.units_max - self.units_max / SHARES))
     }
 
-    fn attach_reservation(&self, reply: Reply, room: Reservation) -> Reply {
-        reply.map(|body| ReplyBody::Budgeted(BudgetedBody::new(body, room, self.limit)))
+    fn attach_reservation(&self, reply: Reply, reservation: Reservation) -> Reply {
+        reply.map(|body| ReplyBody::Budgeted(BudgetedBody::new(body, reservation, self.limit)))
     }
 
     /// Bytes of unread responses, for /metrics.
     pub fn used_bytes(&self) -> usize {
-        (self.pieces_max as usize - self.budget.available()) * PIECE_BYTES
+        (self.units_max as usize - self.budget.available()) * UNIT_BYTES
     }
 
     fn budget_exceeded_reply(&self) -> Reply {
-        let all = self.pieces_max as usize * PIECE_BYTES;
+        let all = self.units_max as usize * UNIT_BYTES;
         let message = format!(
             "the limit of unread responses is reached: {} bytes for one user, {all} for all",
             all / SHARES as usize

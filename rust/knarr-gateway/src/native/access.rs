@@ -1,7 +1,7 @@
 //! authorization.k8s.io: SelfSubjectAccessReview, SubjectAccessReview and LocalSubjectAccessReview, which ask whether a
 //! user may do something, and SelfSubjectRulesReview, which lists all of a user's permissions.
 
-use knarr_authz::{Attributes, Decision, Rule, Target, node_of};
+use knarr_authz::{Attributes, Decision, Target, node_of};
 use knarr_base::User;
 use knarr_machinery::{Cause, Status};
 use knarr_value::{FieldSelector, Value, value};
@@ -52,9 +52,8 @@ fn review_local_subject(gateway: &Gateway, request: &ColdRequest, review: &mut V
 }
 
 fn invalid_field_error(field: &str, message: &str) -> Status {
-    let cause = Cause { reason: "FieldValueInvalid".to_owned(), message: message.to_owned(), field: field.to_owned() };
     // Kubernetes' message contains no kind here, because its decoded object no longer has it.
-    Status::invalid(GROUP, "", "", vec![cause])
+    Status::invalid(GROUP, "", "", vec![Cause::invalid_value(field, message)])
 }
 
 /// The attributes of a path, printed like Go's struct.
@@ -86,7 +85,7 @@ fn parse_subject(review: &Value) -> Result<User, Status> {
     Ok(user)
 }
 
-/// Errors: the review asks about nothing, or about both a resource and a path.
+/// Checks that the review names either a resource or a path.
 fn validate_attributes(review: &Value) -> Result<(), Status> {
     let resource = review.path(&["spec", "resourceAttributes"]);
     match (resource, review.path(&["spec", "nonResourceAttributes"])) {
@@ -145,7 +144,7 @@ fn selected_node(selector: &Value) -> Option<String> {
     of_node.map(|one| string_list(one.get("values"))).find(|values| values.len() == 1)?.pop()
 }
 
-fn set_status(review: &mut Value, status: Value) {
+pub fn set_status(review: &mut Value, status: Value) {
     if review.path(&["metadata"]).is_none() {
         review.set_path(&["metadata"], value!({}));
     }
@@ -160,7 +159,7 @@ fn review_rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) ->
     let (mut resources, mut paths) = (Vec::new(), Vec::new());
     for rule in gateway.authorizer.rules_for(&request.user, &namespace) {
         let rules = if rule.urls.is_empty() { &mut resources } else { &mut paths };
-        rules.push(rule_value(&rule));
+        rules.push(rule.to_value());
     }
     let is_node = node_of(&request.user).is_some();
     let mut status = value!({
@@ -173,20 +172,4 @@ fn review_rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) ->
     }
     set_status(review, status);
     Ok(())
-}
-
-/// A PolicyRule without empty fields.
-fn rule_value(rule: &Rule) -> Value {
-    let mut value = value!({});
-    let fields = [
-        ("verbs", &rule.verbs),
-        ("apiGroups", &rule.groups),
-        ("resources", &rule.resources),
-        ("resourceNames", &rule.names),
-        ("nonResourceURLs", &rule.urls),
-    ];
-    for (field, texts) in fields.into_iter().filter(|(_, texts)| !texts.is_empty()) {
-        value.set_path(&[field], texts.iter().map(String::as_str).collect::<Value>());
-    }
-    value
 }

@@ -63,8 +63,8 @@ async fn create(gateway: &Gateway, request: &ColdRequest, warnings: &mut Vec<Str
     if eviction.str_at(&["metadata", "name"]) != name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    let whom = (PODS, "eviction", namespace, name);
-    gateway.machinery.admit_unstored(&request.user, whom, &mut eviction)?;
+    let parent = (PODS, "eviction", namespace, name);
+    gateway.machinery.admit_unstored(&request.user, parent, &mut eviction)?;
     warnings.extend(gateway.review_posted(request, &mut eviction).await?);
     reject_unsafe_deletion(&eviction, name)?;
     let mut options = eviction.path(&["deleteOptions"]).filter(|given| !given.is_null()).cloned().unwrap_or_default();
@@ -88,29 +88,29 @@ fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
     Err(Status::invalid("policy", "Eviction", name, vec![cause]))
 }
 
-async fn evict(local: &NamespaceClient<'_>, name: &str, options: Value) -> Result<(), Status> {
+async fn evict(client: &NamespaceClient<'_>, name: &str, options: Value) -> Result<(), Status> {
     let pinned = !options.str_at(&["preconditions", "resourceVersion"]).is_empty();
     let mut left = TRIES;
     let pod = loop {
-        let pod = local.read(PODS, name).await?;
+        let pod = client.read(PODS, name).await?;
         if !ignores_budgets(&pod) {
             break pod;
         }
         left -= 1;
         let pending = pod.str_at(&["status", "phase"]) == "Pending";
-        match local.delete(&pod, options.clone(), pending && !pinned).await {
+        match client.delete(&pod, options.clone(), pending && !pinned).await {
             // Retry: the pod may have become ready, and then its budget applies.
             Err(status) if status.code == 409 && !pinned && left > 0 => {}
             done => return done,
         }
     };
-    let Some(budget) = local.budget_of(&pod)? else { return local.delete(&pod, options, false).await };
+    let Some(budget) = client.budget_of(&pod)? else { return client.delete(&pod, options, false).await };
     if !may_evict_unready(&pod, &budget) {
         let dry_run = options.path(&["dryRun"]).is_some_and(|given| !given.is_empty());
-        local.consume_disruption((*budget).clone(), name, dry_run).await?;
-        return local.delete(&pod, options, false).await;
+        client.consume_disruption((*budget).clone(), name, dry_run).await?;
+        return client.delete(&pod, options, false).await;
     }
-    match local.delete(&pod, options, !pinned).await {
+    match client.delete(&pod, options, !pinned).await {
         Err(status) if status.code == 409 && !pinned => Err(stale_budget_error(&budget)),
         done => done,
     }
@@ -161,8 +161,9 @@ fn denial_reason(budget: &Value) -> String {
     let (needs, has) =
         (integer_at(budget, &["status", "desiredHealthy"]), integer_at(budget, &["status", "currentHealthy"]));
     let closed = format!("The disruption budget {name} does not allow evicting pods currently");
-    let said = find_condition(budget, ALLOWED, "False").map(|one| (one.str_at(&["reason"]), one.str_at(&["message"])));
-    match said.filter(|(_, message)| !message.is_empty()) {
+    let condition =
+        find_condition(budget, ALLOWED, "False").map(|one| (one.str_at(&["reason"]), one.str_at(&["message"])));
+    match condition.filter(|(_, message)| !message.is_empty()) {
         Some(("SyncFailed", message)) => format!("{closed} because it failed sync: {message}"),
         _ if has <= needs => format!("The disruption budget {name} needs {needs} healthy pods and has {has} currently"),
         Some((reason, message)) => format!("{closed} ({reason}): {message}"),
@@ -296,15 +297,15 @@ impl NamespaceClient<'_> {
                 done => return done.map(drop),
             }
         }
-        let mut late = Status::timeout(format!("couldn't update PodDisruptionBudget \"{name}\" due to conflicts"));
-        late.retry_after(10);
-        Err(late)
+        let mut timeout = Status::timeout(format!("couldn't update PodDisruptionBudget \"{name}\" due to conflicts"));
+        timeout.retry_after(10);
+        Err(timeout)
     }
 
-    /// Adds the DisruptionTarget condition and deletes the pod. With `as_it_is`, fails if the pod has changed.
-    async fn delete(&self, pod: &Value, mut options: Value, as_it_is: bool) -> Result<(), Status> {
+    /// Adds the DisruptionTarget condition and deletes the pod. With `only_if_unchanged`, fails if the pod has changed.
+    async fn delete(&self, pod: &Value, mut options: Value, only_if_unchanged: bool) -> Result<(), Status> {
         let name = pod.str_at(&["metadata", "name"]);
-        if as_it_is {
+        if only_if_unchanged {
             let revision = pod.str_at(&["metadata", "resourceVersion"]);
             options.set_path(&["preconditions", "resourceVersion"], revision);
         }
@@ -312,9 +313,9 @@ impl NamespaceClient<'_> {
         if options.path(&["dryRun"]).is_some_and(|given| !given.is_empty()) {
             return self.write(Verb::Delete, (PODS, name, ""), JSON, &options).await.map(drop);
         }
-        let mut tried = options.clone();
-        tried.set_path(&["dryRun"], value!(["All"]));
-        self.write(Verb::Delete, (PODS, name, ""), JSON, &tried).await?;
+        let mut dry_run = options.clone();
+        dry_run.set_path(&["dryRun"], value!(["All"]));
+        self.write(Verb::Delete, (PODS, name, ""), JSON, &dry_run).await?;
         let changed = self.add_disruption_condition(pod, &options).await?;
         if !options.str_at(&["preconditions", "resourceVersion"]).is_empty() {
             options.set_path(&["preconditions", "resourceVersion"], changed.str_at(&["metadata", "resourceVersion"]));

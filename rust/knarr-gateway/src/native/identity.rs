@@ -66,10 +66,7 @@ async fn review_token(
         Some(Err(why)) => value!({ "user": {}, "error": (format!("[invalid bearer token, oidc: {why}]")) }),
         None => value!({ "user": {}, "error": "invalid bearer token" }),
     };
-    if review.path(&["metadata"]).is_none() {
-        review.set_path(&["metadata"], value!({}));
-    }
-    review.set_path(&["status"], status);
+    super::access::set_status(&mut review, status);
     TOKEN_REVIEW.encode(gateway, request, &review)
 }
 

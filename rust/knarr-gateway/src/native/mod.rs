@@ -60,22 +60,13 @@ impl ColdHandler for NativeRoute {
         Box::pin(async move {
             let gateway = gateway.ok_or_else(shutdown_message)?;
             let mut warnings = Vec::new();
-            let answered = handle(&gateway, &request, form, answer, &mut warnings).await;
+            let answered = decode_and_admit(&gateway, &request, form, &mut warnings).await.and_then(|mut object| {
+                answer(&gateway, &request, &mut object)?;
+                form.encode(&gateway, &request, &object)
+            });
             Ok(reply(answered, warnings))
         })
     }
-}
-
-async fn handle(
-    gateway: &Gateway,
-    request: &ColdRequest,
-    form: ObjectType,
-    answer: Handler,
-    warnings: &mut Vec<String>,
-) -> Result<(&'static str, Vec<u8>), Status> {
-    let mut object = decode_and_admit(gateway, request, form, warnings).await?;
-    answer(gateway, request, &mut object)?;
-    form.encode(gateway, request, &object)
 }
 
 async fn decode_and_admit(
@@ -91,7 +82,7 @@ async fn decode_and_admit(
     Ok(object)
 }
 
-/// These objects have no columns. Errors: 406 if the client accepts nothing but a Table.
+/// Fails with 406 if the client accepts only a Table, because these objects have no columns.
 fn reject_table(request: &ColdRequest) -> Result<(), Status> {
     let is_table = |clause: &str| clause.split(';').any(|parameter| parameter.trim() == "as=Table");
     if header(request, "accept").split(',').all(is_table) {
@@ -134,8 +125,9 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<St
 }
 
 impl ObjectType {
-    fn group_version(&self) -> (&'static str, &'static str) {
-        self.api_version.split_once('/').unwrap_or(("", self.api_version))
+    fn find_type(&self, gateway: &Gateway) -> Result<knarr_value::TypeId, Status> {
+        let (group, version) = self.api_version.split_once('/').unwrap_or(("", self.api_version));
+        gateway.machinery.types().kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))
     }
 
     /// The received object, with its apiVersion and kind. Errors: 415, or 400 for an invalid object.
@@ -150,8 +142,7 @@ impl ObjectType {
             PROTOBUF => {
                 let unknown = protobuf::unwrap(&request.body).map_err(bad_request)?;
                 let types = gateway.machinery.types();
-                let (group, version) = self.group_version();
-                let id = types.kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))?;
+                let id = self.find_type(gateway)?;
                 // Another kind is refused below, with its name.
                 let own = unknown.kind == self.kind;
                 let decoded = if own { protobuf::decode(types, id, unknown.raw) } else { Ok(value!({})) };
@@ -190,9 +181,9 @@ impl ObjectType {
 
     /// Rejects fields of the wrong type. If they counted as absent, a token could get the API's audience, say.
     fn check_types(&self, gateway: &Gateway, value: &Value) -> Result<(), Status> {
-        let (types, (group, version), kind) = (gateway.machinery.types(), self.group_version(), self.kind);
-        let id = types.kind(group, version, kind).ok_or_else(|| Status::internal("no such type"))?;
-        let checked = knarr_schema::decode::decode(types, id, kind, value.clone()).map(drop);
+        let (kind, version) = (self.kind, self.api_version.rsplit('/').next().unwrap_or_default());
+        let id = self.find_type(gateway)?;
+        let checked = knarr_schema::decode::decode(gateway.machinery.types(), id, kind, value.clone()).map(drop);
         checked
             .map_err(|why| bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}")))
     }
@@ -208,16 +199,11 @@ impl ObjectType {
             match accepted.split(';').next().unwrap_or_default().trim() {
                 PROTOBUF => {
                     let types = gateway.machinery.types();
-                    let (group, version) = self.group_version();
-                    let id = types.kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))?;
+                    let id = self.find_type(gateway)?;
                     let message = protobuf::encode(types, id, object).map_err(Status::internal)?;
                     return Ok((PROTOBUF, protobuf::wrap(self.api_version, self.kind, &message)));
                 }
-                YAML => {
-                    let mut text = String::new();
-                    knarr_value::yaml::write(object, &mut text);
-                    return Ok((YAML, text.into_bytes()));
-                }
+                YAML => return Ok((YAML, knarr_value::yaml::to_string(object).into_bytes())),
                 "" | "*/*" | "application/*" | JSON => break,
                 _ => {}
             }
@@ -245,7 +231,7 @@ fn string_list(list: Option<&Value>) -> Vec<String> {
     list.and_then(Value::as_list).unwrap_or_default().iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Errors: the object's namespace differs from the path's.
+/// Checks that the object's namespace, if set, matches the path's.
 fn check_namespace(object: &Value, namespace: &str) -> Result<(), Status> {
     let given = object.str_at(&["metadata", "namespace"]);
     if given.is_empty() || given == namespace {

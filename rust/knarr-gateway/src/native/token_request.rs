@@ -11,6 +11,7 @@ use super::{Route, check_namespace, param, string_list};
 use crate::authz::node_restriction::check_audience;
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
+use crate::proxy::locate::read_core_object;
 
 const GROUP: &str = "authentication.k8s.io";
 
@@ -33,8 +34,8 @@ const BINDABLE_KINDS: [(&str, &str); 3] = [("Pod", "pods"), ("Secret", "secrets"
 fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Result<(), Status> {
     let (namespace, account) = (param(request, "namespace"), param(request, "name"));
     check_namespace(wanted, namespace)?;
-    let whom = (("", "serviceaccounts"), "token", namespace, account);
-    gateway.machinery.admit_unstored(&request.user, whom, wanted)?;
+    let parent = (("", "serviceaccounts"), "token", namespace, account);
+    gateway.machinery.admit_unstored(&request.user, parent, wanted)?;
     check_audience(&gateway.machinery, &gateway.authorizer, &request.user, (namespace, account), wanted)
         .map_err(|why| Status::forbidden(Resource { group: "", plural: "serviceaccounts" }, account, why))?;
     check_name(wanted, account)?;
@@ -50,7 +51,7 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
         audiences.push(issuer.to_owned());
     }
     let reference = wanted.path(&["spec", "boundObjectRef"]).filter(|given| !given.is_null()).cloned();
-    let found = read_core_object(gateway, "serviceaccounts", namespace, account)?;
+    let found = read_core_object(&gateway.machinery, "serviceaccounts", namespace, account)?;
     let (uid, given) = (found.str_at(&["metadata", "uid"]), wanted.str_at(&["metadata", "uid"]));
     if !given.is_empty() && given != uid {
         let why =
@@ -66,9 +67,9 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
     if let Some(reference) = &reference {
         add_bound_claims(gateway, namespace, account, reference, &mut bound)?;
     }
-    let mut lives = seconds;
+    let mut lifetime = seconds;
     if seconds == PROJECTED_SECONDS && bound.path(&["pod"]).is_some() && audiences == [issuer] {
-        lives = EXTENDED_SECONDS;
+        lifetime = EXTENDED_SECONDS;
         bound.set_path(&["warnafter"], issued + seconds);
     }
     let list = || audiences.iter().map(String::as_str).collect::<Value>();
@@ -78,7 +79,7 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
     });
     let claims = value!({
         "aud": (list()),
-        "exp": (issued + lives),
+        "exp": (issued + lifetime),
         "iat": issued,
         "iss": issuer,
         "jti": id,
@@ -100,37 +101,27 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
     Ok(())
 }
 
-fn invalid_request_error(name: &str, causes: Vec<(&str, String)>) -> Status {
-    let causes = causes.into_iter().map(|(field, message)| Cause {
-        reason: "FieldValueInvalid".to_owned(),
-        message,
-        field: field.to_owned(),
-    });
-    Status::invalid(GROUP, "TokenRequest", name, causes.collect())
+fn invalid_request_error(name: &str, field: &str, message: String) -> Status {
+    Status::invalid(GROUP, "TokenRequest", name, vec![Cause::invalid_value(field, message)])
 }
 
 fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
     let given = wanted.str_at(&["metadata", "name"]);
     if !given.is_empty() && given != name {
-        let wrong = format!("Invalid value: \"{given}\": must match the service account name if specified");
-        return Err(invalid_request_error(name, vec![("metadata.name", wrong)]));
+        let message = format!("Invalid value: \"{given}\": must match the service account name if specified");
+        return Err(invalid_request_error(name, "metadata.name", message));
     }
     Ok(())
 }
 
 fn check_expiration_seconds(seconds: i64) -> Result<(), Status> {
-    let wrong = match seconds {
+    let message = match seconds {
         ..SECONDS_MIN => "less than 10 minutes",
         seconds if seconds > SECONDS_MAX => "larger than 2^32 seconds",
         _ => return Ok(()),
     };
-    let wrong = format!("Invalid value: {seconds}: may not specify a duration {wrong}");
-    Err(invalid_request_error("", vec![("spec.expirationSeconds", wrong)]))
-}
-
-fn read_core_object(gateway: &Gateway, plural: &str, namespace: &str, name: &str) -> Result<Value, Status> {
-    let found = gateway.machinery.read("", plural, namespace, name);
-    found.ok_or_else(|| Status::not_found(Resource { group: "", plural }, name))
+    let message = format!("Invalid value: {seconds}: may not specify a duration {message}");
+    Err(invalid_request_error("", "spec.expirationSeconds", message))
 }
 
 /// Adds the claims about the object that a token is bound to. It must exist, and a pod must run as this account.
@@ -151,7 +142,7 @@ fn add_bound_claims(
     if name.is_empty() {
         return Err(Status::bad_request("Name parameter required."));
     }
-    let found = read_core_object(gateway, plural, if kind == "Node" { "" } else { namespace }, name)?;
+    let found = read_core_object(&gateway.machinery, plural, if kind == "Node" { "" } else { namespace }, name)?;
     if kind == "Pod" && found.str_at(&["spec", "serviceAccountName"]) != account {
         return Err(Status::bad_request(format!(
             "cannot bind token for serviceaccount \"{account}\" to pod running with different serviceaccount name."

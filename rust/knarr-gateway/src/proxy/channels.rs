@@ -55,17 +55,17 @@ pub async fn relay(
     mut writing: Vec<StreamId>,
 ) {
     let session = Mutex::new(session);
-    let owed = Notify::new();
-    owed.notify_one();
+    let output_pending = Notify::new();
+    output_pending.notify_one();
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_kubelet, mut to_kubelet) = tokio::io::split(TokioIo::new(backend));
 
-    let upwards = async {
+    let to_backend = async {
         loop {
             let input = tokio::select! {
                 // Data that the session itself must send to the kubelet: first the opening of streams, later responses
                 // to pings.
-                () = owed.notified() => None,
+                () = output_pending.notified() => None,
                 next = from_client.next() => match next {
                     Some(Ok(Message::Binary(bytes))) => protocol.decode(&bytes),
                     Some(Ok(Message::Text(text))) => protocol.decode(&Bytes::from(text)),
@@ -86,7 +86,7 @@ pub async fn relay(
             }
         }
     };
-    let downwards = async {
+    let from_backend = async {
         for output in greeting {
             if to_client.send(to_message(output)).await.is_err() {
                 return;
@@ -99,13 +99,13 @@ pub async fn relay(
                 Ok(0) | Err(_) => break,
                 Ok(_) => {}
             }
-            let (events, owing) = {
+            let (events, has_output) = {
                 let mut session = session.lock();
                 let events = session.receive(&buffer);
                 (events, session.output_len() > 0)
             };
-            if owing {
-                owed.notify_one();
+            if has_output {
+                output_pending.notify_one();
             }
             let Ok(events) = events else { break };
             for event in events {
@@ -128,8 +128,8 @@ pub async fn relay(
         let _ = to_client.send(upgrade::close_message()).await;
     };
     tokio::select! {
-        () = upwards => {}
-        () = downwards => {}
+        () = to_backend => {}
+        () = from_backend => {}
     }
     upgrade::flush_and_close(to_client, from_client).await;
 }

@@ -29,7 +29,7 @@ use crate::conn::tls;
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::body::ReplyBody;
-use crate::wire::reply::{Reply, failure_without_reason};
+use crate::wire::reply::Reply;
 use crate::wire::upgrade;
 use crate::wire::upload::Upload;
 
@@ -210,22 +210,18 @@ fn validate_address(address: &str, port: u16) -> Result<Address, Status> {
 }
 
 fn pod_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> Result<Address, Status> {
-    let pod = locate::pod(machinery, namespace, name.name)?;
+    let pod = locate::read_core_object(machinery, "pods", namespace, name.name)?;
     let containers = pod.path(&["spec", "containers"]).and_then(Value::as_list).unwrap_or_default();
     let mut declared = containers.iter().filter_map(|container| container.path(&["ports"])?.as_list()?.first());
-    let declared = || declared.next()?.path(&["containerPort"])?.as_i64().and_then(|port| port.try_into().ok());
+    let mut declared = || declared.next()?.path(&["containerPort"])?.as_i64().and_then(|port| port.try_into().ok());
     let port = match name.port {
-        "" => port_or_default(declared, name.https),
+        "" => declared().unwrap_or(if name.https { 443 } else { 80 }),
         port => port.parse().map_err(|_| {
             let why = format!("dial tcp: lookup tcp/{port}: unknown port");
-            failure_without_reason(503, format!("error trying to reach service: {why}"))
+            Status::other(503, "", format!("error trying to reach service: {why}"))
         })?,
     };
     validate_address(address_of(&pod), port)
-}
-
-fn port_or_default(declared: impl FnOnce() -> Option<u16>, https: bool) -> u16 {
-    declared().unwrap_or(if https { 443 } else { 80 })
 }
 
 fn service_address(
@@ -234,7 +230,7 @@ fn service_address(
     asked: &str,
     name: &ProxyName<'_>,
 ) -> Result<Address, Status> {
-    let found = locate::backends(machinery, namespace, asked, (name.name, name.port))?;
+    let found = locate::ready_addresses(machinery, namespace, asked, (name.name, name.port))?;
     // Only connect to pods, because an Endpoints object may contain any other address.
     let is_pod = |address: &Value| {
         address.str_at(&["targetRef", "namespace"]) == namespace

@@ -38,7 +38,7 @@ pub async fn serve_exec(gateway: &Gateway, target: Target<'_>, client: Option<On
     }
     let wanted = require_upgrade(&target)?;
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
-    let pod = locate::pod(&gateway.machinery, namespace, name)?;
+    let pod = locate::read_core_object(&gateway.machinery, "pods", namespace, name)?;
     let container = locate::select_container(&pod, target.query.get("container").unwrap_or_default())?;
     let unassigned = || Status::bad_request(format!("pod {name} does not have a host assigned"));
     let node = locate::pod_kubelet_address(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
@@ -77,8 +77,8 @@ fn parse_options(query: &Query<'_>) -> (Streams, Vec<String>) {
 fn kubelet_query(streams: Streams, command: &[String]) -> String {
     let flags = [("input", streams.stdin), ("output", streams.stdout), ("error", streams.stderr), ("tty", streams.tty)];
     let flags = flags.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name.to_owned(), "1".to_owned()));
-    let words = command.iter().map(|word| ("command".to_owned(), word.clone()));
-    kubelet::encode_query(&flags.chain(words).collect::<Vec<_>>())
+    let arguments = command.iter().map(|word| ("command".to_owned(), word.clone()));
+    kubelet::encode_query(&flags.chain(arguments).collect::<Vec<_>>())
 }
 
 async fn bridge_to_kubelet(
@@ -94,8 +94,8 @@ async fn bridge_to_kubelet(
         Ok((backend, _)) => relay(socket, backend, protocol, streams).await,
         Err(status) => {
             // The connection is already a WebSocket, so report the failure like an exit code.
-            let words = format!("Internal error occurred: {}", status.message);
-            let text = if protocol.has_status() { failure_status(&words) } else { words };
+            let message = format!("Internal error occurred: {}", status.message);
+            let text = if protocol.has_status() { failure_status(&message) } else { message };
             // The client may already be gone.
             let _ = socket.send(to_message(protocol.encode(channel::ERROR, text.as_bytes()))).await;
             let _ = socket.send(upgrade::close_message()).await;
@@ -108,7 +108,7 @@ struct ExecStreams {
     protocol: Protocol,
     streams: Vec<(u8, StreamId)>,
     /// The kubelet always uses v4. For older clients, its Status is collected and converted to plain text.
-    verdict: Mutex<BytesMut>,
+    status_bytes: Mutex<BytesMut>,
 }
 
 impl ExecStreams {
@@ -137,23 +137,23 @@ impl Channels for ExecStreams {
     fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
         let (channel, _) = *self.streams.iter().find(|(_, known)| *known == stream)?;
         if channel == channel::ERROR && !self.protocol.has_status() {
-            let mut verdict = self.verdict.lock();
-            let room = STATUS_BYTES_MAX - verdict.len();
-            verdict.extend_from_slice(&data[..data.len().min(room)]);
+            let mut status_bytes = self.status_bytes.lock();
+            let room = STATUS_BYTES_MAX - status_bytes.len();
+            status_bytes.extend_from_slice(&data[..data.len().min(room)]);
             return None;
         }
         Some(self.protocol.encode(channel, data))
     }
 
     fn last(&self) -> Option<Output> {
-        let words = legacy_error_text(&self.verdict.lock())?;
-        Some(self.protocol.encode(channel::ERROR, words.as_bytes()))
+        let message = legacy_error_text(&self.status_bytes.lock())?;
+        Some(self.protocol.encode(channel::ERROR, message.as_bytes()))
     }
 }
 
 async fn relay(socket: Socket, backend: Upgraded, protocol: Protocol, streams: Streams) {
     let mut session = Session::new(Role::Client);
-    let mut opened = ExecStreams { protocol, streams: Vec::new(), verdict: Mutex::default() };
+    let mut opened = ExecStreams { protocol, streams: Vec::new(), status_bytes: Mutex::default() };
     for (kind, channel) in streams.types() {
         if let Some(stream) = session.open(&Headers::from([("streamtype", kind)])) {
             opened.streams.push((channel, stream));

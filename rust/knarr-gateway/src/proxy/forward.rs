@@ -91,9 +91,9 @@ impl Channels for ForwardedPorts {
     }
 
     fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
-        let mut places = self.pairs.iter().enumerate();
-        let (place, pair) = places.find(|(_, pair)| pair.data == stream || pair.error == stream)?;
-        let channel = u8::try_from(2 * place + usize::from(pair.error == stream)).ok()?;
+        let mut pairs = self.pairs.iter().enumerate();
+        let (index, pair) = pairs.find(|(_, pair)| pair.data == stream || pair.error == stream)?;
+        let channel = u8::try_from(2 * index + usize::from(pair.error == stream)).ok()?;
         Some(self.protocol.encode(channel, data))
     }
 }
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn ports_are_read_from_the_query() {
-        let words = |query: &str| parse_ports(&Query::parse(query)).map_err(|status| status.message);
-        assert_eq!(words("ports=80&ports=443,8080"), Ok(vec![80, 443, 8080]));
-        assert_eq!(words("ports=0"), Err("port \"0\" must be > 0".to_owned()));
-        assert_eq!(words("ports=http"), Err("unable to parse \"http\" as a port".to_owned()));
-        assert_eq!(words("ports=70000"), Err("unable to parse \"70000\" as a port".to_owned()));
-        assert_eq!(words("a=b"), Err("query parameter \"port\" is required".to_owned()));
+        let parse = |query: &str| parse_ports(&Query::parse(query)).map_err(|status| status.message);
+        assert_eq!(parse("ports=80&ports=443,8080"), Ok(vec![80, 443, 8080]));
+        assert_eq!(parse("ports=0"), Err("port \"0\" must be > 0".to_owned()));
+        assert_eq!(parse("ports=http"), Err("unable to parse \"http\" as a port".to_owned()));
+        assert_eq!(parse("ports=70000"), Err("unable to parse \"70000\" as a port".to_owned()));
+        assert_eq!(parse("a=b"), Err("query parameter \"port\" is required".to_owned()));
         let many = vec!["1"; PORTS_MAX + 1].join(",");
-        assert!(words(&format!("ports={many}")).is_err());
+        assert!(parse(&format!("ports={many}")).is_err());
     }
 }

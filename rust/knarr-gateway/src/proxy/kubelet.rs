@@ -6,20 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use http::{Method, Request, Response};
-use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
 use knarr_machinery::Status;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::locate::Address;
-use crate::wire::reply::failure_without_reason;
+use crate::conn::outbound::{self, Outgoing, start_http1};
 
 /// The timeout for a kubelet to accept a connection, and to respond to an upgrade.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,8 +28,6 @@ pub struct Kubelets {
     pub tls: Arc<ClientConfig>,
 }
 
-pub type Outgoing = BoxBody<Bytes, hyper::Error>;
-
 /// Sends one request on a separate connection, with TLS if `tls` is given. Errors: the reason, similar to Go's
 /// messages.
 pub async fn dial_and_send(
@@ -43,35 +36,20 @@ pub async fn dial_and_send(
     request: Request<Outgoing>,
 ) -> Result<Response<Incoming>, String> {
     let dial = async {
-        let tcp = TcpStream::connect((to.host.as_str(), to.port)).await.map_err(|error| match error.kind() {
-            std::io::ErrorKind::ConnectionRefused => format!("dial tcp {to}: connect: connection refused"),
-            _ => format!("dial tcp {to}: connect: {error}"),
-        })?;
-        // Ignore errors: without TCP_NODELAY the connection is only slower.
-        let _ = tcp.set_nodelay(true);
-        let Some(tls) = tls else { return start_http1(tcp).await };
+        let tcp = outbound::connect_tcp(to).await?;
+        let Some(tls) = tls else { return start_http1(Box::new(tcp)).await };
         let name = ServerName::try_from(to.host.clone()).map_err(|error| error.to_string())?;
-        start_http1(TlsConnector::from(tls).connect(name, tcp).await.map_err(|error| format!("tls: {error}"))?).await
+        let stream = TlsConnector::from(tls).connect(name, tcp).await.map_err(|error| format!("tls: {error}"))?;
+        start_http1(Box::new(stream)).await
     };
     let dialled = tokio::time::timeout(CONNECT_TIMEOUT, dial).await;
     let mut sender = dialled.unwrap_or_else(|_| Err(format!("dial tcp {to}: i/o timeout")))?;
     sender.send_request(request).await.map_err(|error| error.to_string())
 }
 
-async fn start_http1(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<SendRequest<Outgoing>, String> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    // Ignore the result: connection errors also surface in the upgrade or the response body.
-    tokio::spawn(async move {
-        let _ = connection.with_upgrades().await;
-    });
-    Ok(sender)
-}
-
 /// The error for a kubelet that cannot be reached.
 pub fn dial_error(why: String) -> Status {
-    failure_without_reason(500, format!("error dialing backend: {why}"))
+    Status::other(500, "", format!("error dialing backend: {why}"))
 }
 
 impl Kubelets {
@@ -95,26 +73,26 @@ impl Kubelets {
         }
         let response = match tokio::time::timeout(CONNECT_TIMEOUT, self.send(to, request)).await {
             Ok(response) => response?,
-            Err(_) => return Err(failure_without_reason(504, format!("error dialing backend: {to} did not answer"))),
+            Err(_) => return Err(Status::other(504, "", format!("error dialing backend: {to} did not answer"))),
         };
         if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status().as_u16();
             let text = read_error_message(response).await;
-            return Err(failure_without_reason(code, format!("unable to upgrade connection: {text}")));
+            return Err(Status::other(code, "", format!("unable to upgrade connection: {text}")));
         }
         let answered = response.headers().clone();
         let upgraded = hyper::upgrade::on(response)
             .await
-            .map_err(|error| failure_without_reason(500, format!("unable to upgrade connection: {error}")))?;
+            .map_err(|error| Status::other(500, "", format!("unable to upgrade connection: {error}")))?;
         Ok((upgraded, answered))
     }
 }
 
 /// A request without a body.
 pub fn empty_request(method: Method, to: &Address, path: &str) -> Result<Request<Outgoing>, Status> {
-    let empty = Empty::new().map_err(|never| match never {}).boxed();
+    let empty = outbound::full_body(Bytes::new());
     let built = Request::builder().method(method).uri(path).header(HOST, to.to_string()).body(empty);
-    built.map_err(|error| failure_without_reason(500, format!("error dialing backend: {error}")))
+    built.map_err(|error| Status::other(500, "", format!("error dialing backend: {error}")))
 }
 
 /// The message in a kubelet's error response.
@@ -126,7 +104,7 @@ pub async fn read_error_message(response: Response<Incoming>) -> String {
     }
 }
 
-/// `name=value` pairs as a query.
+/// Encodes pairs as a URL query.
 pub fn encode_query(pairs: &[(String, String)]) -> String {
     let mut out = String::new();
     for (name, value) in pairs {

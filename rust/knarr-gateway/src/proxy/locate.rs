@@ -43,10 +43,9 @@ pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port
         return chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"));
     }
     let port = port.to_string();
-    let found = backends(machinery, namespace, name, (name, &port));
+    let found = ready_addresses(machinery, namespace, name, (name, &port));
     let found = found.map_err(|status| status.message)?;
-    let chosen = found.get(next_round_robin() % found.len().max(1));
-    let (address, port) = chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"))?;
+    let (address, port) = &found[next_round_robin() % found.len()];
     Ok(Address { host: address.str_at(&["ip"]).to_owned(), port: *port })
 }
 
@@ -76,29 +75,24 @@ fn slice_addresses(machinery: &Machinery, service: &Value, port: u16) -> Vec<Add
     found
 }
 
-/// The ready addresses behind a port of a Service.
-pub fn backends(
+/// Returns the ready addresses behind a port of a Service. Errors: 503 if there is none.
+pub fn ready_addresses(
     machinery: &Machinery,
     namespace: &str,
     asked: &str,
     (name, port): (&str, &str),
 ) -> Result<Vec<(Value, u16)>, Status> {
-    let service = || {
-        let missing = || Status::not_found(Resource { group: "", plural: "services" }, name);
-        machinery.read("", "services", namespace, name).ok_or_else(missing)
-    };
     let port_name = match port.parse::<i64>() {
         Err(_) => port.to_owned(),
         Ok(number) => {
-            let service = service()?;
+            let service = read_core_object(machinery, "services", namespace, name)?;
             let ports = service.path(&["spec", "ports"]).and_then(Value::as_list).unwrap_or_default();
             let found = ports.iter().find(|port| port.path(&["port"]).and_then(Value::as_i64) == Some(number));
             let missing = || Status::unavailable(format!("no service port {number} found for service {:?}", name));
             found.ok_or_else(missing)?.str_at(&["name"]).to_owned()
         }
     };
-    let missing = || Status::not_found(Resource { group: "", plural: "endpoints" }, name);
-    let endpoints = machinery.read("", "endpoints", namespace, name).ok_or_else(missing)?;
+    let endpoints = read_core_object(machinery, "endpoints", namespace, name)?;
     let mut found = Vec::new();
     for subset in endpoints.path(&["subsets"]).and_then(Value::as_list).unwrap_or_default() {
         let list = |field| subset.path(&[field]).and_then(Value::as_list).unwrap_or_default();
@@ -114,9 +108,9 @@ pub fn backends(
     Ok(found)
 }
 
-pub fn pod(machinery: &Machinery, namespace: &str, name: &str) -> Result<Value, Status> {
-    let missing = || Status::not_found(Resource { group: "", plural: "pods" }, name);
-    machinery.read("", "pods", namespace, name).ok_or_else(missing)
+/// Reads an object of the core group. Errors: 404.
+pub fn read_core_object(machinery: &Machinery, plural: &str, namespace: &str, name: &str) -> Result<Value, Status> {
+    machinery.read("", plural, namespace, name).ok_or_else(|| Status::not_found(Resource { group: "", plural }, name))
 }
 
 /// The names of all containers: init, ordinary, ephemeral.
@@ -156,13 +150,9 @@ pub fn pod_kubelet_address(machinery: &Machinery, pod: &Value) -> Result<Option<
 
 /// The address of a node's kubelet.
 pub fn kubelet_address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
-    let missing = || Status::not_found(Resource { group: "", plural: "nodes" }, name);
-    let node = machinery.read("", "nodes", "", name).ok_or_else(missing)?;
+    let node = read_core_object(machinery, "nodes", "", name)?;
     address_of(&node).ok_or_else(|| {
-        crate::wire::reply::failure_without_reason(
-            500,
-            format!("no preferred addresses found; known addresses: [] (node {name})"),
-        )
+        Status::other(500, "", format!("no preferred addresses found; known addresses: [] (node {name})"))
     })
 }
 

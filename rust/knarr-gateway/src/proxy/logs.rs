@@ -8,7 +8,7 @@ use super::{Target, kubelet, locate};
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::body::{BodyError, ReplyBody};
-use crate::wire::reply::{Reply, TEXT, failure_without_reason, reply};
+use crate::wire::reply::{Reply, TEXT, reply};
 
 /// Query parameters passed on to the kubelet, and whether each is a boolean.
 const PARAMETERS: [(&str, bool); 8] = [
@@ -25,7 +25,7 @@ const PARAMETERS: [(&str, bool); 8] = [
 pub async fn serve_log(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Status> {
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
     let pairs = kubelet_parameters(target.query, name)?;
-    let pod = locate::pod(&gateway.machinery, namespace, name)?;
+    let pod = locate::read_core_object(&gateway.machinery, "pods", namespace, name)?;
     let container = locate::select_container(&pod, target.query.get("container").unwrap_or_default())?;
     // A pod without a node has no log yet: return an empty one, as in Kubernetes.
     let Some(node) = locate::pod_kubelet_address(&gateway.machinery, &pod)? else {
@@ -51,7 +51,7 @@ pub async fn serve_log(gateway: &Gateway, target: Target<'_>) -> Result<Reply, S
         }
         code => {
             let text = kubelet::read_error_message(response).await;
-            Err(failure_without_reason(code, format!("the server responded with the status code {code}: {text}")))
+            Err(Status::other(code, "", format!("the server responded with the status code {code}: {text}")))
         }
     }
 }
@@ -68,25 +68,25 @@ fn kubelet_parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, Stri
             }
             continue;
         }
-        let least = match *known {
+        let minimum = match *known {
             "tailLines" => Some((0, "must be greater than or equal to 0")),
             "limitBytes" | "sinceSeconds" => Some((1, "must be greater than 0")),
             _ => None,
         };
-        if let Some((least, words)) = least {
+        if let Some((minimum, message)) = minimum {
             let number: i64 = value
                 .parse()
                 .map_err(|_| Status::bad_request(format!("strconv.ParseInt: parsing {value:?}: invalid syntax")))?;
-            if number < least {
-                causes.push(field_cause(known, &format!("Invalid value: {number}: {words}"), "FieldValueInvalid"));
+            if number < minimum {
+                causes.push(field_cause(known, &format!("Invalid value: {number}: {message}"), "FieldValueInvalid"));
             }
         }
         pairs.push(((*known).to_owned(), value.to_owned()));
     }
     let given = |wanted: &str| pairs.iter().any(|(key, _)| key == wanted);
     if given("sinceSeconds") && given("sinceTime") {
-        let words = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified";
-        causes.push(field_cause("", words, "FieldValueForbidden"));
+        let message = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified";
+        causes.push(field_cause("", message, "FieldValueForbidden"));
     }
     if causes.is_empty() { Ok(pairs) } else { Err(Status::invalid("", "PodLogOptions", name, causes)) }
 }

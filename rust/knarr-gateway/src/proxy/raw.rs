@@ -17,7 +17,7 @@ use super::kubelet::dial_and_send;
 use super::locate::Address;
 use crate::gateway::Gateway;
 use crate::wire::body::{BodyError, ReplyBody};
-use crate::wire::reply::{JSON, Reply, failure_without_reason, reply};
+use crate::wire::reply::{JSON, Reply, reply};
 use crate::wire::upgrade::{self, splice};
 use crate::wire::upload::Upload;
 
@@ -65,7 +65,7 @@ pub async fn forward(
         request = request.header(CONNECTION, "Upgrade").header(UPGRADE, protocol);
     }
     let request = request.header(HOST, &backend.host).body(body.into_proxy_body());
-    let request = request.map_err(|error| failure_without_reason(400, format!("error proxying: {error}")))?;
+    let request = request.map_err(|error| Status::other(400, "", format!("error proxying: {error}")))?;
     let response = dial_and_send(backend.address, backend.tls.clone(), request).await.map_err(backend.unreachable)?;
     relay_response(response, wanted, client).await
 }
@@ -76,12 +76,12 @@ pub async fn relay_response(
     wanted: Option<&str>,
     client: Option<OnUpgrade>,
 ) -> Result<Reply, Status> {
-    let (answered, body) = (response.headers().clone(), response.status());
-    let mut answer = match (body, client) {
+    let (backend_headers, code) = (response.headers().clone(), response.status());
+    let mut answer = match (code, client) {
         (http::StatusCode::SWITCHING_PROTOCOLS, Some(client)) => {
             let backend = hyper::upgrade::on(response)
                 .await
-                .map_err(|error| failure_without_reason(502, format!("error proxying: {error}")))?;
+                .map_err(|error| Status::other(502, "", format!("error proxying: {error}")))?;
             crate::audit::spawn_stream(splice(client, backend));
             upgrade::switching_protocols(wanted.unwrap_or_default())
         }
@@ -92,7 +92,7 @@ pub async fn relay_response(
             answer
         }
     };
-    copy_response_headers(&answered, &mut answer);
+    copy_response_headers(&backend_headers, &mut answer);
     Ok(answer)
 }
 
@@ -119,10 +119,10 @@ pub async fn pass_upgrade(
     let version = HeaderName::from_static("x-stream-protocol-version");
     let headers: Vec<(HeaderName, HeaderValue)> =
         target.parts.headers.get_all(&version).iter().map(|value| (version.clone(), value.clone())).collect();
-    let (backend, answered) = gateway.kubelets.load_full().upgrade(address, path, &headers).await?;
+    let (backend, backend_headers) = gateway.kubelets.load_full().upgrade(address, path, &headers).await?;
     crate::audit::spawn_stream(splice(client, backend));
     let mut answer = upgrade::switching_protocols("SPDY/3.1");
-    for value in answered.get_all(&version) {
+    for value in backend_headers.get_all(&version) {
         answer.headers_mut().append(&version, value.clone());
     }
     Ok(answer)

@@ -31,7 +31,7 @@ pub async fn serve_port_forward(
 ) -> Result<Reply, Status> {
     let wanted = require_upgrade(&target)?;
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
-    let pod = locate::pod(&gateway.machinery, namespace, name)?;
+    let pod = locate::read_core_object(&gateway.machinery, "pods", namespace, name)?;
     let unassigned = || Status::bad_request(format!("pod {name} does not have a host assigned"));
     let node = locate::pod_kubelet_address(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
@@ -78,7 +78,7 @@ pub async fn serve_port_forward(
 async fn relay(socket: Socket, backend: Upgraded) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_kubelet, mut to_kubelet) = tokio::io::split(TokioIo::new(backend));
-    let upwards = async {
+    let to_backend = async {
         while let Some(Ok(message)) = from_client.next().await {
             let bytes = match message {
                 Message::Binary(bytes) => bytes,
@@ -91,7 +91,7 @@ async fn relay(socket: Socket, backend: Upgraded) {
             }
         }
     };
-    let downwards = async {
+    let from_backend = async {
         let mut buffer = BytesMut::with_capacity(READ_BYTES);
         loop {
             buffer.reserve(READ_BYTES);
@@ -107,8 +107,8 @@ async fn relay(socket: Socket, backend: Upgraded) {
         let _ = to_client.send(upgrade::close_message()).await;
     };
     tokio::select! {
-        () = upwards => {}
-        () = downwards => {}
+        () = to_backend => {}
+        () = from_backend => {}
     }
     upgrade::flush_and_close(to_client, from_client).await;
 }

@@ -97,7 +97,7 @@ impl ReplyBody {
         match self {
             Self::One(bytes) => read(std::slice::from_ref(bytes)),
             Self::Budgeted(held) => {
-                let chunks = held.load.lock().as_ref().map(|load| of(&load.body));
+                let chunks = held.reserved.lock().as_ref().map(|reserved| of(&reserved.body));
                 read(&chunks.unwrap_or_default())
             }
             other => read(&of(other)),
@@ -114,8 +114,8 @@ impl ReplyBody {
                 watch.guard.trail = watch.guard.trail.take().or(guard.trail);
             }
             Self::Budgeted(held) => {
-                if let Some(load) = held.load.lock().as_mut() {
-                    load.body.attach_guard(guard);
+                if let Some(reserved) = held.reserved.lock().as_mut() {
+                    reserved.body.attach_guard(guard);
                 }
             }
             Self::Stream(_) => {
@@ -192,29 +192,29 @@ impl Body for ReplyBody {
 /// A body and its reservation in the budget for unread responses, which is released once the buffered data is sent.
 struct ReservedBody {
     body: ReplyBody,
-    room: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 /// A body that counts as unread. It is dropped at its time limit.
 pub struct BudgetedBody {
-    load: Arc<Mutex<Option<ReservedBody>>>,
+    reserved: Arc<Mutex<Option<ReservedBody>>>,
     timer: AbortHandle,
 }
 
 impl BudgetedBody {
-    pub(crate) fn new(body: ReplyBody, room: Reservation, limit: Duration) -> Self {
-        let load = Arc::new(Mutex::new(Some(ReservedBody { body, room: Some(room) })));
-        let late = load.clone();
-        let timer = tokio::spawn(async move {
+    pub(crate) fn new(body: ReplyBody, reservation: Reservation, limit: Duration) -> Self {
+        let reserved = Arc::new(Mutex::new(Some(ReservedBody { body, reservation: Some(reservation) })));
+        let late = reserved.clone();
+        let timer = crate::task::spawn(async move {
             tokio::time::sleep(limit).await;
             // A connection that waits for its client does not poll the body any more, so the body must be removed from
             // outside.
-            let mut load = late.lock();
-            if load.as_ref().is_some_and(|load| load.room.is_some()) {
-                *load = None;
+            let mut reserved = late.lock();
+            if reserved.as_ref().is_some_and(|reserved| reserved.reservation.is_some()) {
+                *reserved = None;
             }
         });
-        Self { load, timer: timer.abort_handle() }
+        Self { reserved, timer: timer.abort_handle() }
     }
 
     /// The result of polling the body. Errors: it was not read in time.
@@ -223,15 +223,15 @@ impl BudgetedBody {
         cx: &mut Context<'_>,
         poll: impl FnOnce(&mut ReplyBody, &mut Context<'_>) -> Poll<T>,
     ) -> Poll<Result<T, BodyError>> {
-        let mut held = self.load.lock();
-        let Some(load) = held.as_mut() else {
+        let mut held = self.reserved.lock();
+        let Some(reserved) = held.as_mut() else {
             return Poll::Ready(Err("the answer was not read in time".into()));
         };
-        let piece = std::task::ready!(poll(&mut load.body, cx));
-        if let Some(room) = &load.room {
-            room.report_progress();
-            if load.body.memory_bytes() == 0 {
-                load.room = None;
+        let piece = std::task::ready!(poll(&mut reserved.body, cx));
+        if let Some(reservation) = &reserved.reservation {
+            reservation.report_progress();
+            if reserved.body.memory_bytes() == 0 {
+                reserved.reservation = None;
             }
         }
         Poll::Ready(Ok(piece))
@@ -258,15 +258,15 @@ pub struct WatchBody {
     /// A frame that was taken from the watcher, but did not fit into the last write.
     held: Option<Bytes>,
     ended: bool,
-    figures: Arc<WatchMetrics>,
-    company: PendingWrites,
+    metrics: Arc<WatchMetrics>,
+    pending_writes: PendingWrites,
     guard: StreamGuard,
 }
 
 impl WatchBody {
-    pub fn new(watcher: Watcher, figures: Arc<WatchMetrics>, company: PendingWrites) -> Self {
-        figures.open.fetch_add(1, Ordering::Relaxed);
-        Self { watcher, held: None, ended: false, figures, company, guard: StreamGuard::default() }
+    pub fn new(watcher: Watcher, metrics: Arc<WatchMetrics>, pending_writes: PendingWrites) -> Self {
+        metrics.open.fetch_add(1, Ordering::Relaxed);
+        Self { watcher, held: None, ended: false, metrics, pending_writes, guard: StreamGuard::default() }
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
@@ -276,31 +276,16 @@ impl WatchBody {
         if self.ended {
             return Poll::Ready(None);
         }
-        match self.watcher.poll_next(cx) {
-            Poll::Pending => Poll::Pending,
-            Poll::Ready(None) => {
-                self.ended = true;
-                Poll::Ready(None)
-            }
-            Poll::Ready(Some(item)) => {
-                self.figures.frames.fetch_add(1, Ordering::Relaxed);
-                match item {
-                    WatchItem::Frame(bytes) => {
-                        self.company.add_urgent();
-                        Poll::Ready(Some(bytes))
-                    }
-                    WatchItem::Bookmark(bytes) => {
-                        self.company.add_bookmark();
-                        Poll::Ready(Some(bytes))
-                    }
-                    WatchItem::End(bytes) => {
-                        self.company.add_urgent();
-                        self.ended = true;
-                        Poll::Ready(Some(bytes))
-                    }
-                }
-            }
+        let item = std::task::ready!(self.watcher.poll_next(cx));
+        self.ended = matches!(item, None | Some(WatchItem::End(_)));
+        let Some(item) = item else { return Poll::Ready(None) };
+        self.metrics.frames.fetch_add(1, Ordering::Relaxed);
+        match item {
+            WatchItem::Bookmark(_) => self.pending_writes.add_bookmark(),
+            WatchItem::Frame(_) | WatchItem::End(_) => self.pending_writes.add_urgent(),
         }
+        let (WatchItem::Frame(bytes) | WatchItem::Bookmark(bytes) | WatchItem::End(bytes)) = item;
+        Poll::Ready(Some(bytes))
     }
 
     fn poll_joined(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
@@ -334,6 +319,6 @@ impl WatchBody {
 
 impl Drop for WatchBody {
     fn drop(&mut self) {
-        self.figures.open.fetch_sub(1, Ordering::Relaxed);
+        self.metrics.open.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -68,11 +68,6 @@ pub fn not_found(below_served: bool) -> Reply {
     if below_served { status(&Status::no_such_path()) } else { text(404, "404 page not found\n") }
 }
 
-/// The resource exists, but does not support this method.
-pub fn method_not_allowed() -> Reply {
-    status(&Status::no_such_method())
-}
-
 /// A Status as JSON. (Kubernetes would use the requested encoding, but every client recognizes a JSON Status by its
 /// content type.)
 pub fn status(status: &Status) -> Reply {
@@ -104,19 +99,6 @@ pub(crate) fn warning_values(warnings: &[String]) -> impl Iterator<Item = String
         let text: String = warning.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
     })
-}
-
-/// An error with only a code and a message, like Kubernetes' internal errors.
-pub(crate) fn failure_without_reason(code: u16, message: String) -> Status {
-    Status {
-        code,
-        success: false,
-        reason: "".into(),
-        message,
-        details: None,
-        continue_token: String::new(),
-        warnings: Vec::new(),
-    }
 }
 
 /// Marks a response to a request that the server ended to protect itself.

@@ -19,7 +19,6 @@ pub struct StreamWriter(mpsc::Sender<Bytes>);
 #[derive(Debug)]
 pub struct StreamReader(mpsc::Receiver<Bytes>);
 
-/// Both ends of a stream.
 pub fn stream_pair() -> (StreamWriter, StreamReader) {
     let (sender, receiver) = mpsc::channel(STREAM_PIECES);
     (StreamWriter(sender), StreamReader(receiver))
@@ -41,7 +40,7 @@ impl StreamWriter {
         }
     }
 
-    /// Whether the client has gone.
+    /// Whether the client has disconnected.
     pub fn is_closed(&self) -> bool {
         self.0.is_closed()
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  pods/log    an empty message, then the bytes as they come: binary, or base64 in text where `base64.binary.k8s.io` is asked for
-//!  watch       a message an event: text where events are JSON, binary where they are protobuf
+//!  watch       one message for each event: text for JSON, binary for protobuf
 //! ```
 //! The client's messages are ignored, except for Close. Source: apimachinery `pkg/util/httpstream/wsstream/stream.go`,
 //! apiserver `pkg/endpoints/handlers/watch.go`.
@@ -69,11 +69,11 @@ pub fn upgrade_log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply)
 pub fn upgrade_watch(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let (true, Some(client)) = (wants_websocket(headers, &reply), client) else { return reply };
     let kind = reply.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let shape = if kind.contains("protobuf") { Framing::PrefixedEvent } else { Framing::Event };
+    let framing = if kind.contains("protobuf") { Framing::PrefixedEvent } else { Framing::Event };
     // The framing does not depend on the subprotocol, but a client that offers some expects one of them in the
     // response.
     let protocol = upgrade::subprotocols(headers).first().copied().unwrap_or_default().to_owned();
-    upgrade_reply(headers, client, reply, &protocol, shape)
+    upgrade_reply(headers, client, reply, &protocol, framing)
 }
 
 fn wants_websocket(headers: &HeaderMap, reply: &Reply) -> bool {
@@ -81,7 +81,7 @@ fn wants_websocket(headers: &HeaderMap, reply: &Reply) -> bool {
         && upgrade::requested_protocol(headers).is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket"))
 }
 
-fn upgrade_reply(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str, shape: Framing) -> Reply {
+fn upgrade_reply(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str, framing: Framing) -> Reply {
     let answer = match upgrade::accept_websocket(headers, protocol) {
         Ok(answer) => answer,
         Err(refused) => return *refused,
@@ -89,23 +89,23 @@ fn upgrade_reply(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol:
     let body = reply.into_body();
     crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::one_way_websocket(client).await {
-            send_body(socket, body, shape).await;
+            send_body(socket, body, framing).await;
         }
     });
     answer
 }
 
 /// Sends messages until the body ends or the client disconnects.
-async fn send_body(socket: Socket, mut body: ReplyBody, shape: Framing) {
+async fn send_body(socket: Socket, mut body: ReplyBody, framing: Framing) {
     let (mut to_client, mut from_client) = socket.split();
-    let downwards = async {
-        if matches!(shape, Framing::Binary | Framing::Base64)
-            && to_client.send(shape.to_message(Bytes::new())).await.is_err()
+    let sending = async {
+        if matches!(framing, Framing::Binary | Framing::Base64)
+            && to_client.send(framing.to_message(Bytes::new())).await.is_err()
         {
             return;
         }
         while let Some(piece) = std::future::poll_fn(|cx| body.poll_piece(cx)).await {
-            if to_client.send(shape.to_message(piece)).await.is_err() {
+            if to_client.send(framing.to_message(piece)).await.is_err() {
                 return;
             }
         }
@@ -118,7 +118,7 @@ async fn send_body(socket: Socket, mut body: ReplyBody, shape: Framing) {
         {}
     };
     tokio::select! {
-        () = downwards => {}
+        () = sending => {}
         () = leaving => {}
     }
     upgrade::flush_and_close(to_client, from_client).await;

@@ -40,18 +40,18 @@ const PORT_TAKEN_MESSAGE: &str = "provided port is already allocated";
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceAllocator {
-    #[serde(default = "addresses")]
+    #[serde(default = "default_service_cidr")]
     service_cidr: Network,
     /// The inclusive range of node ports.
-    #[serde(default = "ports_of_nodes")]
+    #[serde(default = "default_node_ports")]
     node_ports: (u16, u16),
 }
 
-fn addresses() -> Network {
+fn default_service_cidr() -> Network {
     Network { address: Ipv4Addr::new(10, 96, 0, 0), prefix: 16 }
 }
 
-fn ports_of_nodes() -> (u16, u16) {
+fn default_node_ports() -> (u16, u16) {
     (30000, 32767)
 }
 
@@ -90,7 +90,7 @@ pub fn needs_health_check(service: &Value) -> bool {
     service_type(service) == "LoadBalancer" && service.str_at(&["spec", "externalTrafficPolicy"]) == "Local"
 }
 
-fn health_check(service: &Value) -> i64 {
+fn health_check_port(service: &Value) -> i64 {
     service.path(&["spec", "healthCheckNodePort"]).and_then(Value::as_i64).unwrap_or(0)
 }
 
@@ -108,7 +108,7 @@ fn allocated_keys(service: &Value) -> BTreeSet<String> {
     if let Ok(address) = service.str_at(&["spec", "clusterIP"]).parse::<Ipv4Addr>() {
         keys.insert(ip_key(address));
     }
-    let ports = ports(service).iter().map(node_port).chain([health_check(service)]);
+    let ports = ports(service).iter().map(node_port).chain([health_check_port(service)]);
     keys.extend(ports.filter(|port| *port != 0).map(port_key));
     keys
 }
@@ -116,10 +116,6 @@ fn allocated_keys(service: &Value) -> BTreeSet<String> {
 /// How many of `free` values a namespace that already holds `held` may take.
 fn share_headroom(held: usize, free: usize) -> usize {
     ((free * SHARE_FACTOR).saturating_sub(held) / (SHARE_FACTOR + 1)).max(SHARE_MIN.saturating_sub(held))
-}
-
-fn invalid_field_refusal(error: FieldError) -> Refusal {
-    Refusal::Invalid(vec![error])
 }
 
 impl Behavior for ServiceAllocator {
@@ -135,21 +131,22 @@ impl Behavior for ServiceAllocator {
         if !subresource.is_empty() {
             return Ok(Claims::default());
         }
-        let has = old.map(allocated_keys).unwrap_or_default();
+        let held = old.map(allocated_keys).unwrap_or_default();
         let holder = format!("{}/{}", metadata::text(new, "namespace"), metadata::name(new));
-        let mut work = Allocation { of: self, cluster, has: &has, claims: Claims { holder, ..Claims::default() } };
+        let mut allocation =
+            Allocation { allocator: self, cluster, held: &held, claims: Claims { holder, ..Claims::default() } };
         if service_type(new) != "ExternalName" {
-            work.allocate_cluster_ip(new)?;
+            allocation.allocate_cluster_ip(new)?;
         }
         if may_have_node_ports(new) {
-            work.allocate_node_ports(new)?;
+            allocation.allocate_node_ports(new)?;
         }
         if needs_health_check(new) {
-            work.allocate_health_check_port(new)?;
+            allocation.allocate_health_check_port(new)?;
         }
-        work.claims.release = has.difference(&allocated_keys(new)).cloned().collect();
-        work.check_shares(metadata::text(new, "namespace"))?;
-        Ok(work.claims)
+        allocation.claims.release = held.difference(&allocated_keys(new)).cloned().collect();
+        allocation.check_shares(metadata::text(new, "namespace"))?;
+        Ok(allocation.claims)
     }
 
     fn release(&self, _: &dyn Cluster, service: &Value) -> Claims {
@@ -159,10 +156,10 @@ impl Behavior for ServiceAllocator {
 
 /// The allocation in progress for one write of a Service.
 struct Allocation<'a> {
-    of: &'a ServiceAllocator,
+    allocator: &'a ServiceAllocator,
     cluster: &'a dyn Cluster,
     /// The keys that the Service already holds.
-    has: &'a BTreeSet<String>,
+    held: &'a BTreeSet<String>,
     claims: Claims,
 }
 
@@ -202,7 +199,7 @@ impl Allocation<'_> {
     /// `added`.
     fn remaining_share(&self, namespace: &str, prefix: &str, added: usize) -> usize {
         let size = if prefix == PORT_PREFIX {
-            (self.of.node_ports.0..=self.of.node_ports.1).count()
+            (self.allocator.node_ports.0..=self.allocator.node_ports.1).count()
         } else {
             let ranges = outermost_ranges(self.ranges());
             let largest = range_layout(ranges[0]).2 as usize;
@@ -230,42 +227,39 @@ impl Allocation<'_> {
     }
 
     fn allocate_cluster_ip(&mut self, service: &mut Value) -> Result<(), Refusal> {
-        let asked = service.str_at(&["spec", "clusterIP"]).to_owned();
-        if asked.is_empty() && service.path(&["spec", "clusterIPs"]).is_some_and(|all| !all.is_empty()) {
+        let requested = service.str_at(&["spec", "clusterIP"]).to_owned();
+        if requested.is_empty() && service.path(&["spec", "clusterIPs"]).is_some_and(|all| !all.is_empty()) {
             return Ok(()); // validation rejects it later
         }
         // A headless Service without a selector may have endpoints of any family (defaultOnWriteFamilies).
-        let any = asked == "None" && service.path(&["spec", "selector"]).is_none_or(Value::is_empty);
+        let any = requested == "None" && service.path(&["spec", "selector"]).is_none_or(Value::is_empty);
         if !any {
             require_single_stack(service)?;
         }
-        let given = if asked == "None" {
-            asked
-        } else if asked.is_empty() {
+        let given = if requested == "None" {
+            requested
+        } else if requested.is_empty() {
             let address = self.find_free_address()?;
             self.claims.take.insert(ip_key(address));
             address.to_string()
         } else {
             // Not an IP address: validation rejects it later.
-            let Ok(address) = asked.parse::<Ipv4Addr>() else { return Ok(()) };
+            let Ok(address) = requested.parse::<Ipv4Addr>() else { return Ok(()) };
             let key = ip_key(address);
-            if !self.has.contains(&key) {
+            if !self.held.contains(&key) {
                 let why = if !self.ranges().into_iter().any(|range| in_range(range, address)) {
                     Some("the provided network does not match the current range")
                 } else {
                     self.is_taken(&key).then_some("provided IP is already allocated")
                 };
                 if let Some(why) = why {
-                    let detail = format!("failed to allocate IP {asked}: {why}");
-                    return Err(invalid_field_refusal(FieldError::invalid(
-                        "spec.clusterIPs",
-                        value!([(asked.as_str())]),
-                        detail,
-                    )));
+                    let detail = format!("failed to allocate IP {requested}: {why}");
+                    let error = FieldError::invalid("spec.clusterIPs", value!([(requested.as_str())]), detail);
+                    return Err(Refusal::Invalid(vec![error]));
                 }
                 self.claims.take.insert(key);
             }
-            asked
+            requested
         };
         service.set_path(&["spec", "clusterIP"], given.as_str());
         if service.path(&["spec", "clusterIPs"]).is_none_or(Value::is_empty) {
@@ -290,7 +284,7 @@ impl Allocation<'_> {
     fn ranges(&self) -> Vec<Network> {
         let held = self.cluster.reserved_keys(service_cidr::KEY_PREFIX).into_iter();
         let others = held.filter_map(|key| service_cidr::parse_range(key.rsplit_once('/')?.0));
-        [self.of.service_cidr].into_iter().chain(others).collect()
+        [self.allocator.service_cidr].into_iter().chain(others).collect()
     }
 
     fn find_free_address(&self) -> Result<Ipv4Addr, Refusal> {
@@ -313,16 +307,16 @@ impl Allocation<'_> {
         let mut errors = Vec::new();
         let mut listed: Vec<Value> = ports(service).to_vec();
         for (index, port) in listed.iter().enumerate() {
-            let asked = node_port(port);
-            let key = port_key(asked);
-            if asked == 0 || self.has.contains(&key) || self.claims.take.contains(&key) {
+            let requested = node_port(port);
+            let key = port_key(requested);
+            if requested == 0 || self.held.contains(&key) || self.claims.take.contains(&key) {
                 continue;
             }
             let path = format!("spec.ports[{index}].nodePort");
-            if let Some(why) = self.port_range_error(asked) {
-                errors.push(FieldError::invalid(path, asked, why));
+            if let Some(why) = self.port_range_error(requested) {
+                errors.push(FieldError::invalid(path, requested, why));
             } else if self.is_taken(&key) {
-                errors.push(FieldError::invalid(path, asked, PORT_TAKEN_MESSAGE));
+                errors.push(FieldError::invalid(path, requested, PORT_TAKEN_MESSAGE));
             } else {
                 self.claims.take.insert(key);
             }
@@ -361,22 +355,22 @@ impl Allocation<'_> {
     }
 
     fn port_range_error(&self, port: i64) -> Option<String> {
-        let (first, last) = self.of.node_ports;
+        let (first, last) = self.allocator.node_ports;
         (port < i64::from(first) || port > i64::from(last))
             .then(|| format!("provided port is not in the valid range. The range of valid ports is {first}-{last}"))
     }
 
     fn allocate_health_check_port(&mut self, service: &mut Value) -> Result<(), Refusal> {
-        let asked = health_check(service);
-        let key = port_key(asked);
-        if asked == 0 {
+        let requested = health_check_port(service);
+        let key = port_key(requested);
+        if requested == 0 {
             let port = self.reserve_free_port()?;
             service.set_path(&["spec", "healthCheckNodePort"], port);
-        } else if !self.has.contains(&key) {
+        } else if !self.held.contains(&key) {
             let why =
-                self.port_range_error(asked).or_else(|| self.is_taken(&key).then(|| PORT_TAKEN_MESSAGE.to_owned()));
+                self.port_range_error(requested).or_else(|| self.is_taken(&key).then(|| PORT_TAKEN_MESSAGE.to_owned()));
             if let Some(why) = why {
-                let message = format!("failed to allocate requested HealthCheck NodePort {asked}: {why}");
+                let message = format!("failed to allocate requested HealthCheck NodePort {requested}: {why}");
                 return Err(Refusal::Failed(message));
             }
             self.claims.take.insert(key);
@@ -392,7 +386,7 @@ impl Allocation<'_> {
     }
 
     fn reserve_free_port(&mut self) -> Result<i64, Refusal> {
-        let (first, last) = (i64::from(self.of.node_ports.0), i64::from(self.of.node_ports.1));
+        let (first, last) = (i64::from(self.allocator.node_ports.0), i64::from(self.allocator.node_ports.1));
         let size = last - first + 1;
         let reserved = (size / 32).clamp(16, 128).min(size / 2);
         let span = (size - reserved).max(1) as u64;
@@ -419,8 +413,8 @@ fn require_single_stack(service: &Value) -> Result<(), Refusal> {
     }
     if spec("ipFamilies").is_empty() {
         for (index, _) in listed("clusterIPs").filter(|(_, address)| address.parse::<Ipv6Addr>().is_ok()) {
-            let (place, shown) = (format!("spec.clusterIPs[{index}]"), spec("clusterIPs").clone());
-            errors.push(FieldError::invalid(place, shown, "IPv6 is not configured on this cluster"));
+            let (path, shown) = (format!("spec.clusterIPs[{index}]"), spec("clusterIPs").clone());
+            errors.push(FieldError::invalid(path, shown, "IPv6 is not configured on this cluster"));
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(Refusal::Invalid(errors)) }

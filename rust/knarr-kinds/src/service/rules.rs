@@ -42,12 +42,12 @@ pub fn validate_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let family_path = scope.path.field("ipFamilies");
     let mut seen_families = BTreeSet::new();
     for (index, family) in families.iter().enumerate() {
-        let place = family_path.index(index).text();
+        let item_path = family_path.index(index).text();
         if !matches!(*family, "IPv4" | "IPv6") {
-            errors.push(FieldError::not_supported(place.clone(), *family, &["IPv4", "IPv6"]));
+            errors.push(FieldError::not_supported(item_path.clone(), *family, &["IPv4", "IPv6"]));
         }
         if !seen_families.insert(family) {
-            errors.push(FieldError::duplicate(place, *family));
+            errors.push(FieldError::duplicate(item_path, *family));
         }
     }
     let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
@@ -83,8 +83,8 @@ pub fn validate_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if bad {
         return;
     }
-    let sixes = ips.iter().filter(|ip| ip.contains(':')).count();
-    if ips.len() > 1 && !(ips.len() == 2 && sixes == 1) {
+    let ipv6_count = ips.iter().filter(|ip| ip.contains(':')).count();
+    if ips.len() > 1 && !(ips.len() == 2 && ipv6_count == 1) {
         let detail = "may specify no more than one IP for each IP family";
         errors.push(FieldError::invalid(list.text(), shown, detail));
     }
@@ -112,17 +112,10 @@ pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new_ips, old_ips) = (string_list(new, "clusterIPs"), string_list(old, "clusterIPs"));
     let was_headless = is_headless(&old_ips);
     if !(was_headless && is_headless(&new_ips)) {
-        check_unchanged(scope, "clusterIPs", &new_ips, &old_ips, "clusterIP", errors);
+        check_unchanged(scope, "clusterIPs", "clusterIP", errors);
     }
     if was_headless == is_headless(&new_ips) && !was_headless {
-        check_unchanged(
-            scope,
-            "ipFamilies",
-            &string_list(new, "ipFamilies"),
-            &string_list(old, "ipFamilies"),
-            "ipFamily",
-            errors,
-        );
+        check_unchanged(scope, "ipFamilies", "ipFamily", errors);
     }
     let class = |spec: &Value| spec.get("loadBalancerClass").cloned().unwrap_or_default();
     let balanced = text(new, "type") == "LoadBalancer" && text(old, "type") == "LoadBalancer";
@@ -147,39 +140,33 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return;
     }
     for (index, point) in points.iter().enumerate() {
-        let place = path.index(index);
+        let item_path = path.index(index);
         let (ip, mode, host) = (text(point, "ip"), text(point, "ipMode"), text(point, "hostname"));
         if !ip.is_empty() && formats::parse_ip_sloppy(ip).is_none() {
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(place.child("ip"), ip, detail));
+            errors.push(FieldError::invalid(item_path.child("ip"), ip, detail));
         }
         let has_mode = point.get("ipMode").is_some();
         if has_mode && ip.is_empty() {
-            errors.push(FieldError::forbidden(place.child("ipMode"), "may not be specified when `ip` is not set"));
+            errors.push(FieldError::forbidden(item_path.child("ipMode"), "may not be specified when `ip` is not set"));
         } else if has_mode && !matches!(mode, "Proxy" | "VIP") {
-            errors.push(FieldError::not_supported(place.child("ipMode"), mode, &["Proxy", "VIP"]));
+            errors.push(FieldError::not_supported(item_path.child("ipMode"), mode, &["Proxy", "VIP"]));
         }
         if host.is_empty() {
             continue;
         }
         for message in formats::validate_dns1123_subdomain(host) {
-            errors.push(FieldError::invalid(place.child("hostname"), host, message));
+            errors.push(FieldError::invalid(item_path.child("hostname"), host, message));
         }
         if formats::parse_ip_sloppy(host).is_some() {
             let detail = "must be a DNS name, not an IP address";
-            errors.push(FieldError::invalid(place.child("hostname"), host, detail));
+            errors.push(FieldError::invalid(item_path.child("hostname"), host, detail));
         }
     }
 }
 
-fn check_unchanged(
-    scope: &Scope<'_>,
-    field: &str,
-    new: &[&str],
-    old: &[&str],
-    word: &str,
-    errors: &mut Vec<FieldError>,
-) {
+fn check_unchanged(scope: &Scope<'_>, field: &str, singular: &str, errors: &mut Vec<FieldError>) {
+    let (new, old) = (string_list(scope.value, field), string_list(scope.old.unwrap_or(&NULL), field));
     let path = scope.path.field(field);
     let shown = scope.value.get(field).cloned().unwrap_or(Value::List(Vec::new()));
     let mut fail = |index: usize, detail: String| {
@@ -193,13 +180,13 @@ fn check_unchanged(
         return;
     }
     if new.is_empty() {
-        fail(0, format!("primary {word} can not be unset"));
+        fail(0, format!("primary {singular} can not be unset"));
     } else if old.first().is_some_and(|first| *first != new[0]) {
         fail(0, "may not change once set".into());
     }
     if new.len() == 1 && old.len() > 1 && text(scope.value, "ipFamilyPolicy") != "SingleStack" {
         let value = scope.value.get("ipFamilyPolicy").cloned().unwrap_or_default();
-        let detail = format!("must be set to 'SingleStack' when releasing the secondary {word}");
+        let detail = format!("must be set to 'SingleStack' when releasing the secondary {singular}");
         errors.push(FieldError::invalid(scope.path.child("ipFamilyPolicy"), value, detail));
     }
 }
@@ -261,26 +248,26 @@ pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     let spec = scope.get("spec");
     let external = spec.get("externalIPs").is_some_and(|list| !is_unset(list));
-    let mut say = |words: String| lines.push(FieldError::invalid("<nil>", Value::Null, words));
+    let mut warn = |message: String| lines.push(FieldError::invalid("<nil>", Value::Null, message));
     if scope.value.path(&["metadata", "annotations", HINTS]).is_some() {
-        say(format!("annotation {HINTS} is deprecated, please use service.kubernetes.io/topology-mode instead"));
+        warn(format!("annotation {HINTS} is deprecated, please use service.kubernetes.io/topology-mode instead"));
     }
     if text(spec, "type") == "ClusterIP" && text(spec, "clusterIP") == "None" {
-        for (said, field) in [
+        for (is_set, field) in [
             (!text(spec, "loadBalancerIP").is_empty(), "loadBalancerIP"),
             (external, "externalIPs"),
             (text(spec, "sessionAffinity") != "None", "SessionAffinity"),
         ] {
-            if said {
-                say(format!("spec.{field} is ignored for headless services"));
+            if is_set {
+                warn(format!("spec.{field} is ignored for headless services"));
             }
         }
     }
     let named = text(spec, "type") == "ExternalName";
     if named && external {
-        say("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
+        warn("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
     }
     if !named && !text(spec, "externalName").is_empty() {
-        say("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
+        warn("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
     }
 }

@@ -25,8 +25,8 @@ impl RevisionAges {
         revision: Revision,
         lifetimes: &BTreeSet<u64>,
     ) -> BTreeMap<u64, Revision> {
-        let mut notes = self.0.lock();
-        let due = |of: &u64| Some((*of, notes.entry(*of).or_default().record(second, revision, *of)?));
+        let mut samples = self.0.lock();
+        let due = |of: &u64| Some((*of, samples.entry(*of).or_default().record(second, revision, *of)?));
         lifetimes.iter().filter_map(due).collect()
     }
 }
@@ -60,13 +60,13 @@ mod tests {
 
     #[test]
     fn what_is_an_hour_old_is_due_and_nothing_younger() {
-        let mut notes = RevisionSamples::default();
-        assert_eq!(notes.record(0, Revision(10), 3600), None);
-        assert_eq!(notes.record(30, Revision(11), 3600), None, "not yet a minute");
+        let mut samples = RevisionSamples::default();
+        assert_eq!(samples.record(0, Revision(10), 3600), None);
+        assert_eq!(samples.record(30, Revision(11), 3600), None, "not yet a minute");
         for minute in 1..60 {
-            assert_eq!(notes.record(minute * 60, Revision(10 + minute), 3600), None);
+            assert_eq!(samples.record(minute * 60, Revision(10 + minute), 3600), None);
         }
-        assert_eq!(notes.record(3600, Revision(100), 3600), Some(Revision(10)));
-        assert_eq!(notes.record(3660, Revision(101), 3600), Some(Revision(11)));
+        assert_eq!(samples.record(3600, Revision(100), 3600), Some(Revision(10)));
+        assert_eq!(samples.record(3660, Revision(101), 3600), Some(Revision(11)));
     }
 }

@@ -28,23 +28,23 @@ impl AdmissionConfigCache {
         Arc::new(Self { change: AtomicU64::new(1), compiled: ArcSwap::default() })
     }
 
-    /// Returns the current configuration. If it is stale, `renew` rebuilds it from the previous one.
-    pub fn get(&self, renew: impl FnOnce(&AdmissionConfig) -> AdmissionConfig) -> Arc<AdmissionConfig> {
+    /// Returns the current configuration. If it is stale, `rebuild` derives it from the previous one.
+    pub fn get(&self, rebuild: impl FnOnce(&AdmissionConfig) -> AdmissionConfig) -> Arc<AdmissionConfig> {
         let change = self.change.load(Ordering::Acquire);
         let known = self.compiled.load();
         if known.change == change {
             return Arc::clone(&known.configured);
         }
         // Concurrent rebuilds are safe, because each result is at least as new as its `change`.
-        let configured = Arc::new(renew(&known.configured));
+        let configured = Arc::new(rebuild(&known.configured));
         self.compiled.store(Arc::new(CompiledConfig { change, configured: Arc::clone(&configured) }));
         configured
     }
 
-    /// Calls `ask` with the compiled configuration, or returns None if that is stale.
-    pub fn peek<T>(&self, ask: impl FnOnce(&AdmissionConfig) -> T) -> Option<T> {
+    /// Calls `read` with the compiled configuration, or returns None if that is stale.
+    pub fn peek<T>(&self, read: impl FnOnce(&AdmissionConfig) -> T) -> Option<T> {
         let known = self.compiled.load();
-        (known.change == self.change.load(Ordering::Acquire)).then(|| ask(&known.configured))
+        (known.change == self.change.load(Ordering::Acquire)).then(|| read(&known.configured))
     }
 
     /// Marks the configuration as stale. Also needed when kinds change, since more objects may be readable.

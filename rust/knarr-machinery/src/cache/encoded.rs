@@ -16,8 +16,7 @@ use crate::status::Status;
 /// The overhead per entry besides key and object: the map's entry, and the headers of both.
 const ENTRY_BYTES: usize = 128;
 
-/// The kind's serial number, and what the result depends on: the object's key and revision (the object at one revision
-/// never changes), or its stored form.
+/// The kind's serial number with an object's revision and key, or with revision 0 and the object's stored bytes.
 pub(crate) type Key = (u64, Revision, Bytes);
 
 #[derive(Debug, Default)]
@@ -29,37 +28,37 @@ struct Generations {
 
 #[derive(Debug)]
 pub(crate) struct EncodingCache {
-    halves: Mutex<Generations>,
+    generations: Mutex<Generations>,
     bytes_max: usize,
 }
 
 impl EncodingCache {
     pub fn new(bytes_max: usize) -> Self {
-        Self { halves: Mutex::default(), bytes_max }
+        Self { generations: Mutex::default(), bytes_max }
     }
 
     pub fn find(&self, key: &Key) -> Option<Bytes> {
-        let mut halves = self.halves.lock();
-        if let Some(found) = halves.young.get(key) {
+        let mut generations = self.generations.lock();
+        if let Some(found) = generations.young.get(key) {
             return Some(found.clone());
         }
-        let (key, found) = halves.old.remove_entry(key)?;
-        self.insert(&mut halves, key, found.clone());
+        let (key, found) = generations.old.remove_entry(key)?;
+        self.insert(&mut generations, key, found.clone());
         Some(found)
     }
 
     pub fn put(&self, key: Key, object: Bytes) {
-        self.insert(&mut self.halves.lock(), key, object);
+        self.insert(&mut self.generations.lock(), key, object);
     }
 
-    fn insert(&self, halves: &mut Generations, key: Key, object: Bytes) {
+    fn insert(&self, generations: &mut Generations, key: Key, object: Bytes) {
         let bytes = key.2.len() + object.len() + ENTRY_BYTES;
-        if halves.young_bytes + bytes > self.bytes_max / 2 {
-            halves.old = std::mem::take(&mut halves.young);
-            halves.young_bytes = 0;
+        if generations.young_bytes + bytes > self.bytes_max / 2 {
+            generations.old = std::mem::take(&mut generations.young);
+            generations.young_bytes = 0;
         }
-        if halves.young.insert(key, object).is_none() {
-            halves.young_bytes += bytes;
+        if generations.young.insert(key, object).is_none() {
+            generations.young_bytes += bytes;
         }
     }
 

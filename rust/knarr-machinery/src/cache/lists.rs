@@ -176,18 +176,16 @@ impl Pieces {
         let mut open: Option<Bytes> = None;
         for (start, piece) in self.by_start.range(first..) {
             if !to.is_empty() && start >= to {
-                if let Some(begun) = open.take() {
-                    runs.push((begun, start.clone()));
-                }
+                runs.extend(open.take().map(|run_start| (run_start, start.clone())));
                 break;
             }
             match (&piece.bytes, &open) {
                 (None, None) => open = Some(start.clone()),
-                (Some(_), Some(_)) => runs.extend(open.take().map(|begun| (begun, start.clone()))),
+                (Some(_), Some(_)) => runs.extend(open.take().map(|run_start| (run_start, start.clone()))),
                 _ => {}
             }
         }
-        runs.extend(open.map(|begun| (begun, end.clone())));
+        runs.extend(open.map(|run_start| (run_start, end.clone())));
         for (start, end) in runs {
             let read = read_pieces(store, entry, &start, &end, self.at)?;
             let gone: Vec<Bytes> = self.by_start.range(start.clone()..end).map(|(start, _)| start.clone()).collect();
@@ -267,13 +265,9 @@ fn read_pieces(
         let (_, last, bytes) = open.get_or_insert_with(|| (key.clone(), key.clone(), Vec::new()));
         *last = key.clone();
         bytes.push(b',');
-        match object::append_json(entry, entry.compiled.custom.is_some(), &record.value, record.mod_revision, bytes) {
-            Ok(()) => true,
-            Err(status) => {
-                failed = Some(status);
-                false
-            }
-        }
+        let with_head = entry.compiled.custom.is_some();
+        failed = object::append_json(entry, with_head, &record.value, record.mod_revision, bytes).err();
+        failed.is_none()
     });
     if let Some(status) = failed {
         return Err(ReadError::Object(Box::new(status)));

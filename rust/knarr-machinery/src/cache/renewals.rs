@@ -23,7 +23,7 @@ pub(crate) struct RequestOptions {
 /// A cached update, against which later updates are matched for the fast path.
 #[derive(Debug)]
 pub(crate) struct RenewalTemplate {
-    pub manner: Arc<RequestOptions>,
+    pub request_options: Arc<RequestOptions>,
     pub user: Arc<User>,
     /// The request body with the resourceVersion and the time cut out, at the offsets in `holes`.
     pub text: Box<[u8]>,
@@ -52,7 +52,7 @@ pub(crate) struct RenewalCache {
 struct Generations {
     young: HashMap<Bytes, Arc<RenewalTemplate>>,
     old: HashMap<Bytes, Arc<RenewalTemplate>>,
-    manner: Option<Arc<RequestOptions>>,
+    request_options: Option<Arc<RequestOptions>>,
 }
 
 impl RenewalCache {
@@ -71,15 +71,15 @@ impl RenewalCache {
     }
 
     pub fn intern_options(&self, request: &Request) -> Arc<RequestOptions> {
-        let manner = RequestOptions {
+        let request_options = RequestOptions {
             serial: request.kind.serial,
             content_type: request.content_type.clone(),
             options: request.options.clone(),
         };
         let mut all = self.known.lock();
-        match &all.manner {
-            Some(known) if **known == manner => Arc::clone(known),
-            _ => Arc::clone(all.manner.insert(Arc::new(manner))),
+        match &all.request_options {
+            Some(known) if **known == request_options => Arc::clone(known),
+            _ => Arc::clone(all.request_options.insert(Arc::new(request_options))),
         }
     }
 }
@@ -107,7 +107,7 @@ impl RenewalTemplate {
     }
 
     pub fn matches_request(&self, request: &Request) -> bool {
-        let RequestOptions { serial, content_type, options } = &*self.manner;
+        let RequestOptions { serial, content_type, options } = &*self.request_options;
         *serial == request.kind.serial
             && *content_type == request.content_type
             && *options == request.options

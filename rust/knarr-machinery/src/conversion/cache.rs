@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::decode_stored;
 use crate::admission_context::AdmissionContext;
-use crate::counters::read_records;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
@@ -49,17 +48,17 @@ impl Machinery {
         &self,
         run: impl Fn(&ConversionCache) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        let mut learned = ConversionCache::default();
+        let mut cache = ConversionCache::default();
         for _ in 0..ROUNDS_MAX {
-            let result = run(&learned);
-            let missing = std::mem::take(learned.missing.get_mut());
+            let result = run(&cache);
+            let missing = std::mem::take(cache.missing.get_mut());
             if missing.is_empty() {
                 return Ok(result);
             }
             drop(result);
             for (object, to) in missing {
                 let converted = self.convert(&object, &to).await?;
-                learned.known.push((object, to, converted));
+                cache.known.push((object, to, converted));
             }
         }
         Err(Status::internal("too many conversions between versions"))
@@ -70,63 +69,63 @@ impl Machinery {
         &self,
         run: impl Fn(&dyn Cluster) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        self.with_conversions(|learned| run(&ConvertingCluster { plain: AdmissionContext(self), learned })).await
+        self.with_conversions(|cache| run(&ConvertingCluster { inner: AdmissionContext(self), cache })).await
     }
 }
 
 /// A [`Cluster`] that takes webhook conversions from a [`ConversionCache`].
 struct ConvertingCluster<'a> {
-    plain: AdmissionContext<'a>,
-    learned: &'a ConversionCache,
+    inner: AdmissionContext<'a>,
+    cache: &'a ConversionCache,
 }
 
 impl ConvertingCluster<'_> {
     fn convert_record(&self, entry: &KindEntry, record: &Record) -> Option<Arc<Value>> {
         let written = decode_stored(entry, &record.value, record.mod_revision).ok()?;
-        Some(Arc::new(self.learned.convert(written, &resource_and_kind(&entry.compiled).1)))
+        Some(Arc::new(self.cache.convert(written, &resource_and_kind(&entry.compiled).1)))
     }
 }
 
 impl Cluster for ConvertingCluster<'_> {
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
-        self.plain.authorize(user, access)
+        self.inner.authorize(user, access)
     }
 
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
-        let registry = self.plain.0.registry();
+        let registry = self.inner.0.registry();
         let entry = registry.find_storage_version(group, plural)?;
         if entry.webhook_converted().is_none() {
-            return self.plain.read(group, plural, namespace, name);
+            return self.inner.read(group, plural, namespace, name);
         }
-        let record = self.plain.0.get_record(&entry.key(namespace, name)).ok()??;
+        let record = self.inner.0.get_record(&entry.key(namespace, name)).ok()??;
         self.convert_record(entry, &record)
     }
 
     fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Vec<Arc<Value>> {
-        let registry = self.plain.0.registry();
+        let registry = self.inner.0.registry();
         let Some(entry) =
             registry.find_storage_version(group, plural).filter(|entry| entry.webhook_converted().is_some())
         else {
-            return self.plain.read_all(group, plural, namespace);
+            return self.inner.read_all(group, plural, namespace);
         };
-        let records = read_records(self.plain.0, entry, namespace).unwrap_or_default();
+        let (records, _) = self.inner.0.read_records(entry, namespace).unwrap_or_default();
         records.iter().filter_map(|(_, record)| self.convert_record(entry, record)).collect()
     }
 
     fn resource_of(&self, kind: &Kind) -> Option<(Resource, bool)> {
-        self.plain.resource_of(kind)
+        self.inner.resource_of(kind)
     }
 
     fn equivalents(&self, resource: &Resource, subresource: &str) -> Vec<(Resource, Kind)> {
-        self.plain.equivalents(resource, subresource)
+        self.inner.equivalents(resource, subresource)
     }
 
     fn convert(&self, object: &Value, to: &Kind) -> Value {
-        let registry = self.plain.0.registry();
+        let registry = self.inner.0.registry();
         match registry.by_kind(&to.group, &to.version, &to.kind).filter(|entry| entry.webhook_converted().is_some()) {
-            Some(_) if object.str_at(&["apiVersion"]) != to.api_version() => self.learned.convert(object.clone(), to),
+            Some(_) if object.str_at(&["apiVersion"]) != to.api_version() => self.cache.convert(object.clone(), to),
             Some(_) => object.clone(),
-            None => self.plain.convert(object, to),
+            None => self.inner.convert(object, to),
         }
     }
 }

@@ -97,7 +97,7 @@ impl Conversions {
     ) -> Result<Vec<Bytes>, Status> {
         let Some(custom) = entry.webhook_converted() else { return Ok(records) };
         let (mut joined, mut missing) = (Vec::new(), Vec::<IndexedRecord>::new());
-        let mut places = HashMap::new();
+        let mut positions = HashMap::new();
         for (index, record) in records.iter_mut().enumerate() {
             if custom.conversion_source(object::decode_header(record)?.version()).is_none() {
                 continue;
@@ -105,7 +105,7 @@ impl Conversions {
             match self.known.find(&cache_key(entry, record)) {
                 Some(known) => *record = known,
                 None => {
-                    let at = *places.entry(record.clone()).or_insert(missing.len());
+                    let at = *positions.entry(record.clone()).or_insert(missing.len());
                     if at == missing.len() {
                         missing.push((Vec::new(), record.clone()));
                     }
@@ -116,34 +116,34 @@ impl Conversions {
         if missing.is_empty() {
             return Ok(records);
         }
-        let mut begun = Vec::new();
+        let mut started = Vec::new();
         {
             let mut running = self.running.lock();
             let mut fresh = Vec::new();
-            for placed in missing {
-                match running.get(&cache_key(entry, &placed.1)) {
-                    Some(other) => joined.push((placed, other.clone())),
-                    None => fresh.push(placed),
+            for indexed in missing {
+                match running.get(&cache_key(entry, &indexed.1)) {
+                    Some(other) => joined.push((indexed, other.clone())),
+                    None => fresh.push(indexed),
                 }
             }
             for batch in split_into_batches(fresh) {
-                begun.push(self.start_batch(entry, batch, &mut running));
+                started.push(self.start_batch(entry, batch, &mut running));
             }
         }
-        for (batch, answer, begun) in begun {
+        for (batch, answer, guard) in started {
             self.store_batch_result(entry, batch, &answer.await, &mut records)?;
-            drop(begun);
+            drop(guard);
         }
-        let mut again = Vec::new();
-        for (placed, running) in joined {
+        let mut retries = Vec::new();
+        for (indexed, running) in joined {
             match &*running.answer.await {
-                Ok(converted) => write_to_positions(&mut records, &placed, &converted[running.index]),
+                Ok(converted) => write_to_positions(&mut records, &indexed, &converted[running.index]),
                 Err(status) if running.alone => return Err(status.clone()),
                 // Retry separately, because another object of the batch may have caused the error.
-                Err(_) => again.push(placed),
+                Err(_) => retries.push(indexed),
             }
         }
-        for batch in split_into_batches(again) {
+        for batch in split_into_batches(retries) {
             let answer = self.convert_batch(entry, &batch).await;
             self.store_batch_result(entry, batch, &answer, &mut records)?;
         }
@@ -195,11 +195,11 @@ impl Conversions {
         records: &mut [Bytes],
     ) -> Result<(), Status> {
         let converted = answer.as_ref().as_ref().map_err(Status::clone)?;
-        for (placed, converted) in batch.into_iter().zip(converted) {
+        for (indexed, converted) in batch.into_iter().zip(converted) {
             // Copy the record, so that the cache does not keep a larger shared buffer alive.
-            let record = Bytes::copy_from_slice(&placed.1);
+            let record = Bytes::copy_from_slice(&indexed.1);
             self.known.put(cache_key(entry, &record), converted.clone());
-            write_to_positions(records, &placed, converted);
+            write_to_positions(records, &indexed, converted);
         }
         Ok(())
     }
@@ -278,8 +278,8 @@ fn cache_key(entry: &KindEntry, record: &Bytes) -> Key {
     (entry.serial, Revision(0), record.clone())
 }
 
-fn write_to_positions(records: &mut [Bytes], (places, _): &IndexedRecord, converted: &Bytes) {
-    places.iter().for_each(|place| records[*place] = converted.clone());
+fn write_to_positions(records: &mut [Bytes], (positions, _): &IndexedRecord, converted: &Bytes) {
+    positions.iter().for_each(|position| records[*position] = converted.clone());
 }
 
 /// Splits the records into batches that a webhook can convert in time.

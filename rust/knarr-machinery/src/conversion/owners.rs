@@ -17,7 +17,7 @@ use crate::versions::{VersionList, schema_of};
 /// The versions of a kind, with conversions taken from a [`ConversionCache`].
 struct WebhookVersions<'a> {
     kinds: &'a [Arc<CompiledKind>],
-    learned: &'a ConversionCache,
+    cache: &'a ConversionCache,
 }
 
 impl Versions for WebhookVersions<'_> {
@@ -33,7 +33,7 @@ impl Versions for WebhookVersions<'_> {
         if object.get("metadata").is_none() {
             return object.clone();
         }
-        self.learned.convert(with_type_meta(&resource_and_kind(from).1, object), &resource_and_kind(to).1)
+        self.cache.convert(with_type_meta(&resource_and_kind(from).1, object), &resource_and_kind(to).1)
     }
 }
 
@@ -48,8 +48,8 @@ impl Machinery {
             return Ok(entry.with_schema(run));
         }
         let kinds = entry.forms.kinds();
-        self.with_conversions(|learned| {
-            run(schema_of(&entry.compiled).with_versions(&WebhookVersions { kinds: &kinds, learned }))
+        self.with_conversions(|cache| {
+            run(schema_of(&entry.compiled).with_versions(&WebhookVersions { kinds: &kinds, cache }))
         })
         .await
     }

@@ -22,8 +22,8 @@ impl Machinery {
         if request.kind.webhook_converted().is_none() {
             return Ok(stored);
         }
-        let mut shown = self.conversions.convert_for_request(request.accept, &request.kind, vec![stored]).await?;
-        Ok(shown.pop().unwrap_or_default())
+        let mut converted = self.conversions.convert_for_request(request.accept, &request.kind, vec![stored]).await?;
+        Ok(converted.pop().unwrap_or_default())
     }
 
     /// Converts the records of a list to the request's version, in place.
@@ -33,8 +33,8 @@ impl Machinery {
         records: &mut [(Bytes, Arc<Record>)],
     ) -> Result<(), Status> {
         let stored = records.iter().map(|(_, record)| record.value.clone()).collect();
-        let shown = self.conversions.convert_for_request(request.accept, &request.kind, stored).await?;
-        for ((_, record), value) in records.iter_mut().zip(shown) {
+        let converted = self.conversions.convert_for_request(request.accept, &request.kind, stored).await?;
+        for ((_, record), value) in records.iter_mut().zip(converted) {
             *record = with_value(record, value);
         }
         Ok(())
@@ -45,8 +45,8 @@ impl Machinery {
         if entry.webhook_converted().is_none() {
             return object::decode_record(entry, record);
         }
-        let shown = self.conversions.convert_records(entry, vec![record.value.clone()]).await?;
-        object::decode_object(entry, &shown.concat(), record.mod_revision)
+        let converted = self.conversions.convert_records(entry, vec![record.value.clone()]).await?;
+        object::decode_object(entry, &converted.concat(), record.mod_revision)
     }
 
     /// Converts a custom object from the version of `entry` to the storage version.

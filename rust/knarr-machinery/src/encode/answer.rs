@@ -9,7 +9,7 @@ use knarr_value::{Map, Value, protobuf};
 
 use crate::encode::object::{
     JSON, ListMeta, PROTOBUF, append_json, append_partial, content_type, decode_for_metadata, decode_object,
-    decode_record, encode_text, partial_message, protobuf_message,
+    decode_record, encode_protobuf, encode_text, partial_message, protobuf_message,
 };
 use crate::encode::proto;
 use crate::encode::table;
@@ -39,11 +39,7 @@ pub(crate) fn complete_response(
 pub(crate) fn status_response(status: &Status, accept: Accept, pretty: bool, warnings: Vec<String>) -> Response {
     let body = match accept.encoding {
         Encoding::Protobuf => proto::encode_status(status),
-        Encoding::Json if !pretty => status.to_json(),
-        encoding => match knarr_value::json::from_slice(&status.to_json()) {
-            Ok(value) => encode_text(&value, encoding, pretty),
-            Err(_) => status.to_json(),
-        },
+        encoding => reencode(status.to_json(), encoding, pretty),
     };
     let retry_after = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     Response::Whole {
@@ -67,63 +63,51 @@ pub(crate) fn object_response(
     let entry = &request.kind;
     let accept = request.accept;
     let pretty = request.options.pretty;
-    match (accept.form, accept.encoding) {
+    let encoding = response_encoding(accept);
+    let body = match (accept.form, encoding) {
         (Form::Object, Encoding::Json) if !pretty && revision.0 > 0 => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
             append_json(entry, true, bytes, revision, &mut out)?;
-            Ok(complete_response(code, JSON, out, warnings))
+            out
         }
         (Form::Object, Encoding::Protobuf) => {
-            let message = protobuf_message(entry, &decode_object(entry, bytes, revision)?)?;
-            Ok(complete_response(
-                code,
-                PROTOBUF,
-                protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message),
-                warnings,
-            ))
+            encode_protobuf(entry, accept.form, &decode_object(entry, bytes, revision)?)?
         }
-        (Form::Object, encoding) => {
-            let value = decode_object(entry, bytes, revision)?;
-            Ok(complete_response(code, content_type(encoding), encode_text(&value, encoding, pretty), warnings))
+        (Form::Object, _) => encode_text(&decode_object(entry, bytes, revision)?, encoding, pretty),
+        (Form::PartialObjectMetadata { .. }, Encoding::Protobuf) => {
+            encode_protobuf(entry, accept.form, &decode_for_metadata(entry, bytes, revision)?)?
         }
-        (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
-            let message = partial_message(entry, &decode_for_metadata(entry, bytes, revision)?)?;
-            let api_version = format!("meta.k8s.io/{version}");
-            Ok(complete_response(
-                code,
-                PROTOBUF,
-                protobuf::wrap(&api_version, "PartialObjectMetadata", &message),
-                warnings,
-            ))
-        }
-        (Form::PartialObjectMetadata { version }, encoding) if revision.0 == 0 => {
+        (Form::PartialObjectMetadata { version }, _) if revision.0 == 0 => {
             let value = decode_for_metadata(entry, bytes, revision)?;
             let mut partial = Map::new();
             partial.insert("kind", "PartialObjectMetadata");
             partial.insert("apiVersion", format!("meta.k8s.io/{version}"));
             partial.insert("metadata", value.get("metadata").cloned().unwrap_or_default());
-            Ok(complete_response(
-                code,
-                content_type(encoding),
-                encode_text(&Value::Map(partial), encoding, pretty),
-                warnings,
-            ))
+            encode_text(&Value::Map(partial), encoding, pretty)
         }
-        (Form::PartialObjectMetadata { version }, encoding) => {
+        (Form::PartialObjectMetadata { version }, _) => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
-            append_partial(version, true, bytes, revision, &mut out)?;
-            Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
+            append_partial(version, bytes, revision, &mut out)?;
+            reencode(out, encoding, pretty)
         }
-        (Form::Table { version }, encoding) => {
+        (Form::Table { version }, _) => {
             let include = table::IncludeObject::parse(&request.options.include_object)?;
             let mut out = Vec::with_capacity(bytes.len() + 1024);
             let meta = ListMeta { revision, ..ListMeta::default() };
             table::write_header(entry, version, &meta, true, &mut out);
             table::write_row(entry, version, include, bytes, revision, machinery.clock.wall(), &mut out)?;
             out.extend_from_slice(b"]}");
-            let encoding = if encoding == Encoding::Yaml { encoding } else { Encoding::Json };
-            Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
+            reencode(out, encoding, pretty)
         }
+    };
+    Ok(complete_response(code, content_type(encoding), body, warnings))
+}
+
+/// Returns the encoding of a response. Tables have no protobuf form, so they fall back to JSON.
+fn response_encoding(accept: Accept) -> Encoding {
+    match (accept.form, accept.encoding) {
+        (Form::Table { .. }, Encoding::Protobuf) => Encoding::Json,
+        (_, encoding) => encoding,
     }
 }
 
@@ -145,13 +129,7 @@ pub(crate) async fn write_response(
             } else {
                 value.remove_path(&["metadata", "resourceVersion"]);
             }
-            let message = protobuf_message(entry, &value)?;
-            Ok(complete_response(
-                code,
-                PROTOBUF,
-                protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message),
-                warnings,
-            ))
+            Ok(complete_response(code, PROTOBUF, encode_protobuf(entry, Form::Object, &value)?, warnings))
         }
         _ => {
             let stored = machinery.to_request_version(request, written.stored).await?;
@@ -182,23 +160,32 @@ pub(crate) fn list_response(
     let entry = &*request.kind;
     let accept = request.accept;
     let pretty = request.options.pretty;
-    let (chunks, encoding) = match (accept.form, accept.encoding) {
-        (Form::Object, Encoding::Protobuf) => (list_protobuf(machinery, entry, records, meta)?, Encoding::Protobuf),
-        (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
-            (list_partial_protobuf(entry, version, records, meta)?, Encoding::Protobuf)
+    let encoding = response_encoding(accept);
+    let chunks = match (accept.form, encoding) {
+        (Form::Object, Encoding::Protobuf) => {
+            encode_list_envelope(&entry.api_version, &entry.compiled.list_kind, records, meta, |key, record| {
+                let encode = || protobuf_message(entry, &decode_record(entry, record)?);
+                machinery.messages.get_or_encode(entry, key, record, encode)
+            })?
         }
-        (Form::Table { version }, encoding) => {
+        (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
+            let api_version = format!("meta.k8s.io/{version}");
+            encode_list_envelope(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
+                partial_message(entry, &decode_for_metadata(entry, &record.value, record.mod_revision)?)
+                    .map(Bytes::from)
+            })?
+        }
+        (Form::Table { version }, _) => {
             let include = table::IncludeObject::parse(&request.options.include_object)?;
-            let encoding = if encoding == Encoding::Yaml { encoding } else { Encoding::Json };
             let mut chunks = Chunks::default();
             table::write_header(entry, version, meta, true, &mut chunks.open);
             for (index, (_, record)) in records.iter().enumerate() {
                 chunks.begin_item(index, record.value.len() + 256);
                 table::write_row(entry, version, include, &record.value, record.mod_revision, now, &mut chunks.open)?;
             }
-            (chunks.finish(b"]}"), encoding)
+            chunks.finish(LIST_END)
         }
-        (form, encoding) => (list_json(entry, form, records, meta)?, encoding),
+        (form, _) => list_json(entry, form, records, meta)?,
     };
     let chunks = if encoding == Encoding::Yaml || (pretty && encoding == Encoding::Json) {
         vec![Bytes::from(reencode(chunks.concat(), encoding, pretty))]
@@ -272,8 +259,7 @@ impl<'a> JsonListWriter<'a> {
         Self { entry, partial, chunks: Chunks::default(), count: 0 }
     }
 
-    /// Lists of custom objects are another type in Kubernetes: their items have a kind, and their metadata always has
-    /// `continue`.
+    /// Whether this is a list of custom objects. Its items have a kind, and its metadata always has `continue`.
     fn is_custom(&self) -> bool {
         self.partial.is_none() && self.entry.compiled.custom.is_some()
     }
@@ -289,7 +275,7 @@ impl<'a> JsonListWriter<'a> {
         let custom = self.is_custom();
         let (bytes, revision, out) = (&record.value, record.mod_revision, &mut self.chunks.open);
         match self.partial {
-            Some(version) => append_partial(version, true, bytes, revision, out),
+            Some(version) => append_partial(version, bytes, revision, out),
             None => append_json(self.entry, custom, bytes, revision, out),
         }
     }
@@ -318,11 +304,11 @@ impl<'a> JsonListWriter<'a> {
         Self::respond(self.into_chunks(meta))
     }
 
-    /// Like `finish`, but uses the already encoded items in `kept`.
-    pub fn finish_with(&self, meta: &ListMeta, kept: Vec<Bytes>) -> Response {
-        let mut chunks = Vec::with_capacity(kept.len() + 2);
+    /// Like `finish`, but uses the already encoded items in `items`.
+    pub fn finish_with(&self, meta: &ListMeta, items: Vec<Bytes>) -> Response {
+        let mut chunks = Vec::with_capacity(items.len() + 2);
         chunks.push(self.encode_header(meta));
-        chunks.extend(kept);
+        chunks.extend(items);
         chunks.push(Bytes::from_static(LIST_END));
         Self::respond(chunks)
     }
@@ -349,30 +335,7 @@ fn list_json(
     Ok(items.into_chunks(meta))
 }
 
-fn list_protobuf(
-    machinery: &Machinery,
-    entry: &KindEntry,
-    records: &[(Bytes, Arc<Record>)],
-    meta: &ListMeta,
-) -> Result<Vec<Bytes>, Status> {
-    encode_list_envelope(&entry.api_version, &entry.compiled.list_kind, records, meta, |key, record| {
-        machinery.messages.get_or_encode(entry, key, record, || protobuf_message(entry, &decode_record(entry, record)?))
-    })
-}
-
-fn list_partial_protobuf(
-    entry: &KindEntry,
-    version: &str,
-    records: &[(Bytes, Arc<Record>)],
-    meta: &ListMeta,
-) -> Result<Vec<Bytes>, Status> {
-    let api_version = format!("meta.k8s.io/{version}");
-    encode_list_envelope(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
-        partial_message(entry, &decode_for_metadata(entry, &record.value, record.mod_revision)?).map(Bytes::from)
-    })
-}
-
-/// `List { metadata = 1, items = 2 }` in an envelope.
+/// Encodes the protobuf message `List { metadata = 1, items = 2 }` in an envelope.
 fn encode_list_envelope(
     api_version: &str,
     kind: &str,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{Clock, Revision};
-use knarr_value::{Value, protobuf};
+use knarr_value::Value;
 use knarr_watch::{Encoder, EncodingId, HubEvent, Kind};
 
 use crate::encode::object::{self, ListMeta};
@@ -33,9 +33,9 @@ pub(crate) fn register_encodings(
     include: IncludeObject,
 ) -> (EncodingId, Option<EncodingId>) {
     let one = |definitions: bool| {
-        let look = FrameFormat { accept, include, definitions };
-        machinery.hub.register_encoding(entry.resource, encoding_key(entry, look), || {
-            make_encoder(Arc::clone(entry), look, Arc::clone(&machinery.clock))
+        let format = FrameFormat { accept, include, definitions };
+        machinery.hub.register_encoding(entry.resource, encoding_key(entry, format), || {
+            make_encoder(Arc::clone(entry), format, Arc::clone(&machinery.clock))
         })
     };
     let first = matches!(accept.form, Form::Table { .. }).then(|| one(true));
@@ -43,9 +43,9 @@ pub(crate) fn register_encodings(
 }
 
 /// Hashes the kind, version and format, so that equal watches share an encoder.
-fn encoding_key(entry: &KindEntry, look: FrameFormat) -> u64 {
+fn encoding_key(entry: &KindEntry, format: FrameFormat) -> u64 {
     let fixed = foldhash::fast::FixedState::with_seed(0);
-    fixed.hash_one((entry.serial, entry.compiled.version.as_str(), entry.compiled.group.as_str(), look))
+    fixed.hash_one((entry.serial, entry.compiled.version.as_str(), entry.compiled.group.as_str(), format))
 }
 
 fn event_type(kind: Kind) -> &'static str {
@@ -58,43 +58,43 @@ fn event_type(kind: Kind) -> &'static str {
     }
 }
 
-fn make_encoder(entry: Arc<KindEntry>, look: FrameFormat, clock: Arc<dyn Clock>) -> Encoder {
+fn make_encoder(entry: Arc<KindEntry>, format: FrameFormat, clock: Arc<dyn Clock>) -> Encoder {
     Arc::new(move |event| {
         // An object that cannot be encoded becomes an ERROR event, and the stream continues with the next one.
-        encode_frame(&entry, look, &*clock, event).unwrap_or_else(|status| error_frame(look.accept, &status))
+        encode_frame(&entry, format, &*clock, event).unwrap_or_else(|status| error_frame(format.accept, &status))
     })
 }
 
 fn encode_frame(
     entry: &KindEntry,
-    look: FrameFormat,
+    format: FrameFormat,
     clock: &dyn Clock,
     event: &HubEvent<'_>,
 ) -> Result<Bytes, Status> {
     match event.kind {
         Kind::Added | Kind::Modified | Kind::Deleted => {}
-        Kind::Bookmark => return bookmark_frame(entry, look, clock, event.revision, false),
-        Kind::InitialEventsEnd => return bookmark_frame(entry, look, clock, event.revision, true),
-        Kind::Expired => return Ok(error_frame(look.accept, &Status::too_old(event.revision.0, event.oldest.0))),
+        Kind::Bookmark => return bookmark_frame(entry, format, clock, event.revision, false),
+        Kind::InitialEventsEnd => return bookmark_frame(entry, format, clock, event.revision, true),
+        Kind::Expired => return Ok(error_frame(format.accept, &Status::too_old(event.revision.0, event.oldest.0))),
     }
     let record = event.object().ok_or_else(|| Status::internal("an event without an object"))?;
     let (stored, revision) = (&record.value, event.revision);
-    if look.accept.encoding == Encoding::Protobuf && !matches!(look.accept.form, Form::Table { .. }) {
-        let value = match look.accept.form {
+    if format.accept.encoding == Encoding::Protobuf && !matches!(format.accept.form, Form::Table { .. }) {
+        let value = match format.accept.form {
             Form::PartialObjectMetadata { .. } => object::decode_for_metadata(entry, stored, revision)?,
             _ => object::decode_object(entry, stored, revision)?,
         };
-        return protobuf_frame(entry, look, event_type(event.kind), &value);
+        return protobuf_frame(entry, format, event_type(event.kind), &value);
     }
     let mut out = Vec::with_capacity(stored.len() + 192);
     begin_json_frame(event.kind, &mut out);
-    match look.accept.form {
+    match format.accept.form {
         Form::Object => object::append_json(entry, true, stored, revision, &mut out)?,
-        Form::PartialObjectMetadata { version } => object::append_partial(version, true, stored, revision, &mut out)?,
+        Form::PartialObjectMetadata { version } => object::append_partial(version, stored, revision, &mut out)?,
         Form::Table { version } => {
             let meta = ListMeta { revision, ..ListMeta::default() };
-            table::write_header(entry, version, &meta, look.definitions, &mut out);
-            table::write_row(entry, version, look.include, stored, revision, clock.wall(), &mut out)?;
+            table::write_header(entry, version, &meta, format.definitions, &mut out);
+            table::write_row(entry, version, format.include, stored, revision, clock.wall(), &mut out)?;
             out.extend_from_slice(b"]}");
         }
     }
@@ -123,24 +123,14 @@ pub(crate) fn error_frame(accept: Accept, status: &Status) -> Bytes {
     end_json_frame(out)
 }
 
-fn protobuf_frame(entry: &KindEntry, look: FrameFormat, word: &str, value: &Value) -> Result<Bytes, Status> {
-    let object = match look.accept.form {
-        Form::PartialObjectMetadata { version } => {
-            let message = object::partial_message(entry, value)?;
-            protobuf::wrap(&format!("meta.k8s.io/{version}"), "PartialObjectMetadata", &message)
-        }
-        _ => {
-            let message = object::protobuf_message(entry, value)?;
-            protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message)
-        }
-    };
-    Ok(Bytes::from(proto::watch_frame(word, &object)))
+fn protobuf_frame(entry: &KindEntry, format: FrameFormat, event_type: &str, value: &Value) -> Result<Bytes, Status> {
+    Ok(Bytes::from(proto::watch_frame(event_type, &object::encode_protobuf(entry, format.accept.form, value)?)))
 }
 
 /// Encodes a BOOKMARK event: an empty object of the kind with only a resourceVersion.
 fn bookmark_frame(
     entry: &KindEntry,
-    look: FrameFormat,
+    format: FrameFormat,
     clock: &dyn Clock,
     revision: Revision,
     initial: bool,
@@ -152,12 +142,12 @@ fn bookmark_frame(
     if initial {
         value.set_path(&["metadata", "annotations", "k8s.io/initial-events-end"], "true");
     }
-    if look.accept.encoding == Encoding::Protobuf && !matches!(look.accept.form, Form::Table { .. }) {
-        return protobuf_frame(entry, look, event_type(Kind::Bookmark), &value);
+    if format.accept.encoding == Encoding::Protobuf && !matches!(format.accept.form, Form::Table { .. }) {
+        return protobuf_frame(entry, format, event_type(Kind::Bookmark), &value);
     }
     let mut out = Vec::with_capacity(256);
     begin_json_frame(Kind::Bookmark, &mut out);
-    match look.accept.form {
+    match format.accept.form {
         Form::Object => {
             // Add the fields that Go writes even if empty, such as a Pod's `spec.containers: null`.
             let zero = entry.compiled.types.zero_struct(entry.compiled.type_id);
@@ -177,13 +167,13 @@ fn bookmark_frame(
         }
         Form::Table { version } => {
             let meta = ListMeta { revision, ..ListMeta::default() };
-            table::write_header(entry, version, &meta, look.definitions, &mut out);
+            table::write_header(entry, version, &meta, format.definitions, &mut out);
             table::write_cells(entry, &value, clock.wall(), &mut out);
-            if look.include == IncludeObject::Metadata {
+            if format.include == IncludeObject::Metadata {
                 value.set_path(&["kind"], "PartialObjectMetadata");
                 value.set_path(&["apiVersion"], format!("meta.k8s.io/{version}"));
             }
-            match look.include {
+            match format.include {
                 IncludeObject::None => out.extend_from_slice(b"null"),
                 _ => knarr_value::json::write(&value, &mut out),
             }

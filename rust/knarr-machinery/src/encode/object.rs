@@ -11,14 +11,14 @@ use knarr_value::{Map, Value, protobuf};
 
 use crate::encode::proto;
 use crate::registry::KindEntry;
-use crate::request::Encoding;
+use crate::request::{Encoding, Form};
 use crate::status::Status;
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const YAML: &str = "application/yaml";
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// An unreadable stored record: the store is damaged, or a bug wrote it.
+/// Returns the error for a record that cannot be decoded.
 fn corrupt_record(error: impl std::fmt::Display) -> Status {
     Status::internal(format_args!("a stored object cannot be read: {error}"))
 }
@@ -147,23 +147,13 @@ pub(crate) fn append_revision(revision: Revision, out: &mut Vec<u8>) {
 
 /// Appends `{"kind":"PartialObjectMetadata",...,"metadata":{...}}` without parsing, because the stored part begins with
 /// the metadata.
-pub(crate) fn append_partial(
-    version: &str,
-    with_head: bool,
-    bytes: &[u8],
-    revision: Revision,
-    out: &mut Vec<u8>,
-) -> Result<(), Status> {
+pub(crate) fn append_partial(version: &str, bytes: &[u8], revision: Revision, out: &mut Vec<u8>) -> Result<(), Status> {
     let stored = decode_header(bytes)?;
     let (before, after) = (stored.json_before_hole(), stored.json_after_hole());
-    if with_head {
-        out.extend_from_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
-        out.extend_from_slice(version.as_bytes());
-        out.extend_from_slice(b"\",");
-        out.extend_from_slice(&before[1..]);
-    } else {
-        out.extend_from_slice(before);
-    }
+    out.extend_from_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
+    out.extend_from_slice(version.as_bytes());
+    out.extend_from_slice(b"\",");
+    out.extend_from_slice(&before[1..]);
     append_revision(revision, out);
     // `before` has opened the object and its metadata, and ends within a string: `after` begins with its closing quote.
     let end = end_of_metadata(after).ok_or_else(|| corrupt_record("metadata does not end"))?;
@@ -175,10 +165,9 @@ pub(crate) fn append_partial(
 /// The length of `after` up to and including the brace that closes metadata.
 fn end_of_metadata(after: &[u8]) -> Option<usize> {
     let mut depth = 1;
-    let mut in_string = after.first() == Some(&b'"');
-    let mut at = usize::from(in_string);
-    // The closing quote of the resourceVersion has been skipped, so the scan starts outside a string.
-    in_string = false;
+    // Skip the closing quote of the resourceVersion, so that the scan starts outside a string.
+    let mut at = usize::from(after.first() == Some(&b'"'));
+    let mut in_string = false;
     while let Some(byte) = after.get(at) {
         match byte {
             b'\\' if in_string => at += 1,
@@ -215,14 +204,20 @@ pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8
     Ok(out)
 }
 
+/// Encodes an object, or only its metadata, as protobuf in an envelope.
+pub(crate) fn encode_protobuf(entry: &KindEntry, form: Form, value: &Value) -> Result<Vec<u8>, Status> {
+    Ok(match form {
+        Form::PartialObjectMetadata { version } => {
+            protobuf::wrap(&format!("meta.k8s.io/{version}"), "PartialObjectMetadata", &partial_message(entry, value)?)
+        }
+        _ => protobuf::wrap(&entry.api_version, &entry.compiled.kind, &protobuf_message(entry, value)?),
+    })
+}
+
 /// Encodes a value as JSON or YAML.
 pub(crate) fn encode_text(value: &Value, encoding: Encoding, pretty: bool) -> Vec<u8> {
     match encoding {
-        Encoding::Yaml => {
-            let mut out = String::new();
-            knarr_value::yaml::write(value, &mut out);
-            out.into_bytes()
-        }
+        Encoding::Yaml => knarr_value::yaml::to_string(value).into_bytes(),
         _ if pretty => {
             let mut out = Vec::with_capacity(1024);
             knarr_value::json::write_pretty(value, 2, &mut out);

@@ -61,7 +61,7 @@ pub(crate) fn write_row(
     write_cells(entry, &value, now, out);
     match include {
         IncludeObject::None => out.extend_from_slice(b"null"),
-        IncludeObject::Metadata => object::append_partial(version, true, bytes, revision, out)?,
+        IncludeObject::Metadata => object::append_partial(version, bytes, revision, out)?,
         IncludeObject::Object => object::append_json(entry, true, bytes, revision, out)?,
     }
     out.push(b'}');

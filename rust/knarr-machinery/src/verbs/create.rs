@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use knarr_base::{Revision, WallTime};
+use knarr_schema::HookSteps;
 use knarr_schema::admission::Operation;
 use knarr_schema::behavior::Claims;
 use knarr_schema::ownership::Manager;
-use knarr_schema::{FieldError, HookSteps};
 use knarr_value::Value;
 
 use crate::encode::answer;
@@ -60,20 +60,20 @@ pub(crate) async fn store_new(
     let generates = meta::name(&value).is_empty() && !meta::text(&value, "generateName").is_empty();
     let mut stale = 0;
     let mut names = 0;
-    let said = warnings.len();
-    let mut draft = CreateRetryState {
+    let earlier_warnings = warnings.len();
+    let mut state = CreateRetryState {
         uid: meta::uuid(machinery),
         created: machinery.clock.wall(),
         suffix: meta::generated_name(machinery, ""),
         name: None,
-        asked: HookCache::default(),
+        hooks: HookCache::default(),
     };
     loop {
-        warnings.truncate(said);
+        warnings.truncate(earlier_warnings);
         let mut reads = ReadSet::of(request);
         let mut new = value.clone();
         check_definition(machinery, request, &new, &mut reads)?;
-        let claims = admit_and_validate(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
+        let claims = admit_and_validate(machinery, request, &mut new, &mut state, &mut reads, warnings).await?;
         let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
         // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
         if !meta::text(&value, "resourceVersion").is_empty() {
@@ -99,7 +99,7 @@ pub(crate) async fn store_new(
             CommitOutcome::Done(revision) => return Ok(create_result(stored, new, revision)),
             CommitOutcome::Changed(existing) => {
                 names += 1;
-                draft.name = None;
+                state.name = None;
                 if !generates || names == NAME_TRIES {
                     let existing = existing.map(|record| record.value.clone()).unwrap_or_default();
                     return Err(already_exists(request, &name, &existing, generates));
@@ -156,7 +156,7 @@ struct CreateRetryState {
     suffix: String,
     /// The name from generateName, until it turns out to be taken.
     name: Option<String>,
-    asked: HookCache,
+    hooks: HookCache,
 }
 
 /// Runs admission, preparation and validation on a new object. Returns the values allocated for it.
@@ -164,52 +164,41 @@ async fn admit_and_validate(
     machinery: &Machinery,
     request: &Request,
     value: &mut Value,
-    draft: &mut CreateRetryState,
+    state: &mut CreateRetryState,
     reads: &mut ReadSet,
     warnings: &mut Vec<String>,
 ) -> Result<Claims, Status> {
     let compiled = &request.kind.compiled;
-    machinery.admit(request, Operation::Create, value, None, &draft.suffix, reads)?;
-    let (step, asked) = (HookSteps::MUTATE, &mut draft.asked);
-    let mut errors = machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?;
-    machinery.run_mutating_webhooks(request, value, None, &draft.suffix, reads, warnings).await?;
+    machinery.admit(request, Operation::Create, value, None, &state.suffix, reads)?;
+    let step = HookSteps::MUTATE;
+    let mut errors =
+        machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?;
+    machinery.run_mutating_webhooks(request, value, None, &state.suffix, reads, warnings).await?;
     warnings.extend(meta::dedup_owners(value));
-    meta::fill_system_fields(value, &draft.uid, draft.created);
+    meta::fill_system_fields(value, &state.uid, state.created);
     if meta::name(value).is_empty() {
         let prefix = meta::text(value, "generateName").to_owned();
         if !prefix.is_empty() {
-            let name = draft.name.get_or_insert_with(|| meta::generated_name(machinery, &prefix));
+            let name = state.name.get_or_insert_with(|| meta::generated_name(machinery, &prefix));
             meta::set(value, "name", name.as_str());
         }
     }
     compiled.prepare_create(value);
-    let (step, asked) = (HookSteps::PREPARE_CREATE, &mut draft.asked);
-    errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
+    let step = HookSteps::PREPARE_CREATE;
+    errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?);
     let claims = allocate::allocate(machinery, request, value, None)?;
-    validate(machinery, request, value, errors, (&mut draft.asked, warnings)).await?;
-    machinery.validate_admission(request, Operation::Create, value, None, reads)?;
-    machinery.run_validating_webhooks(request, Some(value), None, warnings).await?;
-    warnings.extend(machinery.admission_warnings(request, Operation::Create, value, None, reads)?);
-    Ok(claims)
-}
-
-async fn validate(
-    machinery: &Machinery,
-    request: &Request,
-    value: &mut Value,
-    mut errors: Vec<FieldError>,
-    (asked, warnings): (&mut HookCache, &mut Vec<String>),
-) -> Result<(), Status> {
-    let compiled = &request.kind.compiled;
     errors.extend(compiled.validate_create(value));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_CREATE;
-        errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
+        errors = machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?;
     }
     if !errors.is_empty() {
         return Err(invalid_object_status(&request.kind, meta::name(value), &errors));
     }
     machinery.check_escalation(request, value, None)?;
     warnings.extend(compiled.warnings(value, None));
-    Ok(())
+    machinery.validate_admission(request, Operation::Create, value, None, reads)?;
+    machinery.run_validating_webhooks(request, Some(value), None, warnings).await?;
+    warnings.extend(machinery.admission_warnings(request, Operation::Create, value, None, reads)?);
+    Ok(claims)
 }

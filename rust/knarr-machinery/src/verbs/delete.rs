@@ -47,13 +47,13 @@ struct DeleteOptions {
 
 impl DeleteOptions {
     /// Copies these options into those of the request, where webhooks see them.
-    fn copy_into(&self, shown: &mut Options) {
-        shown.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
-        shown.grace_period_seconds = self.grace_period_seconds;
-        shown.orphan_dependents = self.orphan_dependents;
-        shown.propagation_policy = self.propagation_policy.as_deref().map(Into::into);
+    fn copy_into(&self, target: &mut Options) {
+        target.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
+        target.grace_period_seconds = self.grace_period_seconds;
+        target.orphan_dependents = self.orphan_dependents;
+        target.propagation_policy = self.propagation_policy.as_deref().map(Into::into);
         let given = self.preconditions != Preconditions::default();
-        shown.preconditions = given.then(|| self.preconditions.clone());
+        target.preconditions = given.then(|| self.preconditions.clone());
     }
 
     fn to_deletion(&self, now: WallTime) -> Deletion<'_> {
@@ -64,20 +64,20 @@ impl DeleteOptions {
 
 pub(crate) async fn delete(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     let options = parse_delete_options(machinery, request)?;
-    let mut said = Vec::new();
+    let mut warnings = Vec::new();
     let entry = &request.kind;
-    let written = delete_object(machinery, request, &request.namespace, &request.name, &options, &mut said).await?;
+    let written = delete_object(machinery, request, &request.namespace, &request.name, &options, &mut warnings).await?;
     let stored = machinery.to_request_version(request, written.stored).await?;
-    said.extend(deletion_warnings(request, &options));
+    warnings.extend(deletion_warnings(request, &options));
     let removed = written.kind == WriteKind::Remove;
     if !removed || entry.compiled.returns_deleted {
         // Return 202 if the client set `orphanDependents=false` and the deletion is still in progress.
         let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
-        return answer::object_response(machinery, request, code, &stored, written.revision, said);
+        return answer::object_response(machinery, request, code, &stored, written.revision, warnings);
     }
     let value = object::decode_for_metadata(entry, &stored, written.revision)?;
     let status = Status::deleted(entry.name(), &request.name, meta::text(&value, "uid"));
-    Ok(answer::status_response(&status, request.accept, request.options.pretty, said))
+    Ok(answer::status_response(&status, request.accept, request.options.pretty, warnings))
 }
 
 /// The kind's warning for a deletion without a propagation policy.
@@ -119,22 +119,13 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
     }
     let mut errors = Vec::new();
     if let Some(policy) = &options.propagation_policy {
-        if !matches!(policy.as_str(), "Foreground" | "Background" | "Orphan") {
-            errors.push(FieldError::not_supported(
-                "propagationPolicy",
-                policy.as_str(),
-                &["Foreground", "Background", "Orphan", "nil"],
-            ));
-        }
         if options.orphan_dependents.is_some() {
-            errors.insert(
-                0,
-                FieldError::invalid(
-                    "propagationPolicy",
-                    policy.as_str(),
-                    "orphanDependents and deletionPropagation cannot be both set",
-                ),
-            );
+            let detail = "orphanDependents and deletionPropagation cannot be both set";
+            errors.push(FieldError::invalid("propagationPolicy", policy.as_str(), detail));
+        }
+        if !matches!(policy.as_str(), "Foreground" | "Background" | "Orphan") {
+            let supported = ["Foreground", "Background", "Orphan", "nil"];
+            errors.push(FieldError::not_supported("propagationPolicy", policy.as_str(), &supported));
         }
     }
     if !errors.is_empty() {
@@ -151,7 +142,7 @@ async fn delete_object(
     namespace: &str,
     name: &str,
     options: &DeleteOptions,
-    said: &mut Vec<String>,
+    warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let key = entry.key(namespace, name);
@@ -162,14 +153,14 @@ async fn delete_object(
         check_preconditions(request, name, &old, &record, options)?;
         let mut reads = ReadSet::of(request);
         // Give admission a throwaway copy: it may reject a deletion, but not change the object.
-        let mut looked_at = old.clone();
+        let mut scratch = old.clone();
         let mut asked = request.clone();
         asked.name = name.into();
         asked.namespace = namespace.into();
         options.copy_into(&mut asked.options);
-        machinery.admit(&asked, Operation::Delete, &mut looked_at, Some(&old), "", &mut reads)?;
+        machinery.admit(&asked, Operation::Delete, &mut scratch, Some(&old), "", &mut reads)?;
         machinery.validate_admission(&asked, Operation::Delete, &old, Some(&old), &mut reads)?;
-        machinery.run_validating_webhooks(&asked, None, Some(&old), said).await?;
+        machinery.run_validating_webhooks(&asked, None, Some(&old), warnings).await?;
         let mut written = WriteResult::unchanged(&record);
         let write = match plan_deletion(request, &old, options, machinery.clock.wall()) {
             DeleteAction::Leave => None,
@@ -247,8 +238,8 @@ fn check_preconditions(
 fn plan_deletion(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) -> DeleteAction {
     let entry = &request.kind;
     let behavior = entry.compiled.behavior();
-    if let Some(going) = behavior.and_then(|behavior| behavior.delete(old, &options.to_deletion(now))) {
-        return going;
+    if let Some(action) = behavior.and_then(|behavior| behavior.delete(old, &options.to_deletion(now))) {
+        return action;
     }
     let mut new = old.clone();
     let mut graceful = None;
@@ -357,38 +348,28 @@ pub(crate) async fn delete_collection(machinery: &Machinery, request: &Request) 
     let selection = Selection::parse(request)?;
     let options = parse_delete_options(machinery, request)?;
     let listed = list::read_page(machinery, request, &selection).await?;
-    let mut warned = deletion_warnings(request, &options);
-    for some in listed.records.chunks(CONCURRENT_DELETES) {
-        let deletions: Vec<_> = some
-            .iter()
-            .map(|(key, _)| {
+    let mut all_warnings = deletion_warnings(request, &options);
+    for batch in listed.records.chunks(CONCURRENT_DELETES) {
+        let options = &options;
+        let deletions = batch.iter().map(|(key, _)| {
+            Box::pin(async move {
                 let (namespace, name) = request.kind.split_key(key);
-                Box::pin(delete_listed(machinery, request, namespace, name, &options))
+                let mut warnings = Vec::new();
+                match delete_object(machinery, request, namespace, name, options, &mut warnings).await {
+                    Err(status) if status.reason != "NotFound" => Err(status),
+                    // An object that another request has already deleted counts as a success.
+                    _ => Ok(warnings),
+                }
             })
-            .collect();
+        });
+        let deletions: Vec<_> = deletions.collect();
         for result in join_all(deletions).await {
-            warned.extend(result?);
+            all_warnings.extend(result?);
         }
     }
     let mut response = answer::list_response(machinery, request, &listed.records, &listed.meta)?;
-    if let Response::Whole { warnings: said, .. } = &mut response {
-        said.extend(warned);
+    if let Response::Whole { warnings, .. } = &mut response {
+        warnings.extend(all_warnings);
     }
     Ok(response)
-}
-
-async fn delete_listed(
-    machinery: &Machinery,
-    request: &Request,
-    namespace: &str,
-    name: &str,
-    options: &DeleteOptions,
-) -> Result<Vec<String>, Status> {
-    let mut said = Vec::new();
-    match delete_object(machinery, request, namespace, name, options, &mut said).await {
-        Ok(_) => Ok(said),
-        // An object that another request has already deleted counts as a success.
-        Err(status) if status.reason == "NotFound" => Ok(said),
-        Err(status) => Err(status),
-    }
 }

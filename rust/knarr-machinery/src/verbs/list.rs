@@ -142,22 +142,20 @@ pub(crate) fn check_options(options: &Options, watch: bool) -> Result<(), Status
     let matching = options.resource_version_match.as_str();
     let revision = options.resource_version.as_str();
     let at = "resourceVersionMatch";
+    let forbid_match = |why: &str| FieldError::forbidden(at, why);
     if watch {
         match options.send_initial_events {
             None => {
                 if !matching.is_empty() {
-                    errors.push(FieldError::forbidden(
-                        at,
+                    errors.push(forbid_match(
                         "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
                     ));
                 }
             }
             Some(_) => {
                 if matching != "NotOlderThan" {
-                    errors.push(FieldError::forbidden(
-                        at,
-                        "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-                    ));
+                    errors
+                        .push(forbid_match("sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"));
                 }
                 if !options.continue_token.is_empty() {
                     errors.push(FieldError::forbidden("continue", "continue is forbidden for watch"));
@@ -170,22 +168,16 @@ pub(crate) fn check_options(options: &Options, watch: bool) -> Result<(), Status
     } else {
         if !matching.is_empty() {
             if revision.is_empty() {
-                errors.push(FieldError::forbidden(
-                    at,
-                    "resourceVersionMatch is forbidden unless resourceVersion is provided",
-                ));
+                errors.push(forbid_match("resourceVersionMatch is forbidden unless resourceVersion is provided"));
             }
             if !options.continue_token.is_empty() {
-                errors.push(FieldError::forbidden(at, "resourceVersionMatch is forbidden when continue is provided"));
+                errors.push(forbid_match("resourceVersionMatch is forbidden when continue is provided"));
             }
             if matching != "Exact" && matching != "NotOlderThan" {
                 errors.push(FieldError::not_supported(at, matching, &["Exact", "NotOlderThan", ""]));
             }
             if matching == "Exact" && revision == "0" {
-                errors.push(FieldError::forbidden(
-                    at,
-                    "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
-                ));
+                errors.push(forbid_match("resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""));
             }
         }
         if options.send_initial_events.is_some() {
@@ -260,7 +252,7 @@ struct ListPlan {
     from: Bytes,
     to: Bytes,
     at: Option<Revision>,
-    /// The oldest state that the client accepts. Whatever was acknowledged before the request has reached the hub.
+    /// The oldest revision that the client accepts. The hub already has all writes acknowledged before the request.
     at_least: Revision,
     limit: usize,
     /// The object's key, if the list selects a single object by name.

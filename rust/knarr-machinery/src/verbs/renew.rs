@@ -152,7 +152,7 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
     let between = &between[..between.len() - (text.len() - second)];
     let (_, after) = split_at_quote(&text[second..])?;
     Some(RenewalTemplate {
-        manner: machinery.renewals.intern_options(request),
+        request_options: machinery.renewals.intern_options(request),
         user: Arc::clone(&request.user),
         text: [&text[..first], between, after].concat().into(),
         holes: [first, first + between.len()],
@@ -195,7 +195,7 @@ fn admission_read_set(
     let admission = admission_request(request, Operation::Update, Some(value), "");
     let mut reads = ReadSet::default();
     for pass in [Pass::Mutate, Pass::Validate, Pass::Warn] {
-        machinery.read_for_admission(pass, &admission, request, value, &mut reads).ok()?;
+        machinery.read_plugin_inputs(&request.kind.compiled, pass, &admission, value, &mut reads).ok()?;
     }
     let settled = reads.ranges.is_empty() && reads.keys.iter().all(|(_, of)| *of < revision);
     settled.then_some(reads.keys)

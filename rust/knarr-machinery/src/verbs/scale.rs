@@ -28,7 +28,6 @@ const SCALE_VERSION: &str = "autoscaling/v1";
 fn scale_response(
     machinery: &Machinery,
     request: &Request,
-    code: u16,
     scale: &Value,
     warnings: Vec<String>,
 ) -> Result<Response, Status> {
@@ -36,10 +35,10 @@ fn scale_response(
         let message =
             knarr_value::protobuf::encode(&machinery.types, type_id(machinery)?, scale).map_err(Status::internal)?;
         let body = knarr_value::protobuf::wrap(SCALE_VERSION, "Scale", &message);
-        return Ok(answer::complete_response(code, object::PROTOBUF, body, warnings));
+        return Ok(answer::complete_response(200, object::PROTOBUF, body, warnings));
     }
     let body = object::encode_text(scale, request.accept.encoding, request.options.pretty);
-    Ok(answer::complete_response(code, object::content_type(request.accept.encoding), body, warnings))
+    Ok(answer::complete_response(200, object::content_type(request.accept.encoding), body, warnings))
 }
 
 pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
@@ -54,7 +53,7 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleD
         let path = knarr_schema::error::quote(&format!(".{}", scale.spec_replicas));
         return Err(Status::internal(format_args!("the spec replicas field {path} does not exist")));
     }
-    scale_response(machinery, request, 200, &scale_of(scale, &object), Vec::new())
+    scale_response(machinery, request, &scale_of(scale, &object), Vec::new())
 }
 
 pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
@@ -69,34 +68,25 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &Sca
 
 pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
     let (patch, options) = patch::parse(machinery, request)?;
-    let types = Arc::clone(&machinery.types);
-    let id = type_id(machinery)?;
-    let paths = scale.clone();
-    if patch.is_apply() {
-        let manager = Manager::new(request.options.manager(), "scale", SCALE_VERSION);
-        let (api_version, force) = (request.kind.api_version.clone(), request.options.force.unwrap_or(false));
-        let clock = Arc::clone(&machinery.clock);
-        let change = move |old: &Value| {
-            let mut live = scale_of(&paths, old);
-            copy_owners_to_scale(&paths, old, &mut live);
-            let applied = patch.apply(Schema::new(&types, id), &live, &manager, force, clock.wall())?;
-            let mut new = with_replicas_from(&paths, old, &applied)?;
-            copy_owners_to_parent(&paths, &api_version, &applied, &mut new);
-            Ok(new)
-        };
-        return write(machinery, request, scale, Source::Applied(Box::new(change)), options).await;
-    }
-    let tracked = ScaleUpdate::new(machinery, request, scale)?;
+    let update = ScaleUpdate::new(machinery, request, scale)?;
+    let force = request.options.force.unwrap_or(false);
     let change = move |old: &Value| {
-        tracked.apply_change(old, |live| {
-            let strategic = |doc, patch| knarr_schema::patch::strategic(&types, id, doc, patch);
-            Ok(patch.patch_document(live, strategic)?.0)
-        })
+        let ScaleUpdate { types, id, paths, manager, api_version, clock } = &update;
+        if !patch.is_apply() {
+            let strategic = |doc, patch| knarr_schema::patch::strategic(types, *id, doc, patch);
+            return update.apply_change(old, |live| Ok(patch.patch_document(live, strategic)?.0));
+        }
+        let mut live = scale_of(paths, old);
+        copy_owners_to_scale(paths, old, &mut live);
+        let applied = patch.apply(Schema::new(types, *id), &live, manager, force, clock.wall())?;
+        let mut new = with_replicas_from(paths, old, &applied)?;
+        copy_owners_to_parent(paths, api_version, &applied, &mut new);
+        Ok(new)
     };
     write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
 }
 
-/// An update or non-apply patch of a Scale, with field ownership. Unowned replicas stay unowned: as for any object
+/// A write of a Scale, with field ownership. Unowned replicas stay unowned: as for any object
 /// without managedFields, tracking starts with the first apply (SkipNonAppliedManager).
 struct ScaleUpdate {
     types: Arc<TypeTable>,
@@ -151,11 +141,10 @@ fn with_replicas_from(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Va
         }
     };
     if replicas < 0 {
-        let cause = Cause {
-            reason: "FieldValueInvalid".to_owned(),
-            message: format!("Invalid value: {replicas}: must be greater than or equal to 0"),
-            field: "spec.replicas".to_owned(),
-        };
+        let cause = Cause::invalid_value(
+            "spec.replicas",
+            format!("Invalid value: {replicas}: must be greater than or equal to 0"),
+        );
         return Err(Status::invalid("autoscaling", "Scale", name, vec![cause]));
     }
     let mut new = old.clone();
@@ -228,10 +217,7 @@ fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, obj
         entries.push(entry);
     }
     // Sort applies before updates, and older entries first.
-    entries.sort_by(|a, b| {
-        let order = |entry: &Value| (entry.str_at(&["operation"]).to_owned(), entry.str_at(&["time"]).to_owned());
-        order(a).cmp(&order(b))
-    });
+    entries.sort_by_key(|entry| ["operation", "time"].map(|field| Str::from(entry.str_at(&[field]))));
     if !entries.is_empty() {
         object.set_path(&["metadata", "managedFields"], Value::List(entries));
     }
@@ -258,5 +244,5 @@ async fn write(
     let written = update::write(machinery, request, &source, options, &mut warnings).await?;
     let stored = machinery.to_request_version(request, written.stored).await?;
     let object = object::decode_object(&request.kind, &stored, written.revision)?;
-    scale_response(machinery, request, 200, &scale_of(scale, &object), warnings)
+    scale_response(machinery, request, &scale_of(scale, &object), warnings)
 }

@@ -1,5 +1,4 @@
-//! The subresources that the core serves: status (the object itself), scale (another form of it), and those that are
-//! created, such as a pod's binding, which the object's kind turns into a change of the object.
+//! Serves the subresources status and scale, and posted subresources that change their parent, such as a pod's binding.
 
 use std::sync::Arc;
 
@@ -88,11 +87,10 @@ pub(crate) async fn create(
 }
 
 impl Machinery {
-    /// Creates a subresource of many objects of a kind (group and plural), each named in the metadata of a body. The
-    /// scheduler binds pods with it. All transactions are sent together, so they share an entry of the log and its
-    /// fsync. Each can fail independently, and each has its own revision, so that a watch can be resumed between any
-    /// two of them. Results are in the given order. The caller is trusted, and only webhooks are told that it is `user`;
-    /// `term` is the one in which it decided, as leader.
+    /// Creates a subresource, such as a binding, for each object that `bodies` name. Results are in the same order.
+    ///
+    /// The transactions share one fsync, but each can fail alone and has its own revision, so a watch can resume between
+    /// any two. They fail unless `term` is current. Nothing is authorized: `user` is only shown to webhooks and policies.
     pub fn create_many(
         self: &Arc<Self>,
         term: Term,
@@ -108,13 +106,12 @@ impl Machinery {
             .into_iter()
             .map(|mut body| {
                 let (machinery, entry, user) = (Arc::clone(self), Arc::clone(&entry), Arc::clone(user));
-                let one: BoxFuture<Result<(), Status>> = Box::pin(async move {
+                Box::pin(async move {
                     machinery
                         .admit_subresource_create(&entry, subresource, &user, &Options::default(), &mut body)
                         .await?;
                     machinery.apply_subresource(&entry, subresource, &body, Some(term), false).await
-                });
-                one
+                })
             })
             .collect();
         Box::pin(commit::join_all(all))

@@ -77,11 +77,11 @@ async fn write_with_retries(
 ) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let key = entry.key(&request.namespace, &request.name);
-    let said = warnings.len();
-    let mut asked = HookCache::default();
+    let earlier_warnings = warnings.len();
+    let mut hooks = HookCache::default();
     let mut current = machinery.get_record(&key)?;
     for _ in 0..WRITE_ATTEMPTS_MAX {
-        warnings.truncate(said);
+        warnings.truncate(earlier_warnings);
         let Some(record) = current else {
             match create_missing(machinery, request, source, options, warnings).await {
                 // Another request has created the object meanwhile, so update it.
@@ -92,7 +92,7 @@ async fn write_with_retries(
                 result => return result,
             }
         };
-        match try_update(machinery, request, source, options, &record, (&mut asked, warnings)).await? {
+        match try_update(machinery, request, source, options, &record, (&mut hooks, warnings)).await? {
             AttemptOutcome::Written(written) => return Ok(written),
             AttemptOutcome::Unwritten(written) => match machinery.newer_record(&key, &record).await? {
                 None => return Ok(written),
@@ -159,18 +159,29 @@ enum AttemptOutcome {
     Stale,
 }
 
+impl AttemptOutcome {
+    fn from_commit(committed: CommitOutcome, result: impl FnOnce(Revision) -> WriteResult) -> Result<Self, Status> {
+        match committed {
+            CommitOutcome::Done(revision) => Ok(Self::Written(result(revision))),
+            CommitOutcome::Changed(now) => Ok(Self::Changed(now)),
+            CommitOutcome::Stale => Ok(Self::Stale),
+            CommitOutcome::TooLarge => Err(Status::too_large_for_store()),
+        }
+    }
+}
+
 async fn try_update(
     machinery: &Machinery,
     request: &Request,
     source: &Source,
     options: WriteOptions,
     record: &Record,
-    (asked, warnings): (&mut HookCache, &mut Vec<String>),
+    (hooks, warnings): (&mut HookCache, &mut Vec<String>),
 ) -> Result<AttemptOutcome, Status> {
     let entry = &request.kind;
     let compiled = &entry.compiled;
     let old = machinery.decode_record(entry, record).await?;
-    let (mut new, owned) = match source {
+    let (mut new, has_managed_fields) = match source {
         Source::Body(value) => (value.clone(), false),
         Source::Patch(patch) if patch.is_apply() => {
             (patch.apply_and_decode(machinery, request, &old, options, warnings).await?, true)
@@ -185,7 +196,7 @@ async fn try_update(
     }
     check_identity(request, source, &mut new, &old, record)?;
     keep_system_fields(request, &mut new, &old)?;
-    if !owned {
+    if !has_managed_fields {
         let manager = Manager::new(request.options.manager(), request.subresource.clone(), entry.api_version.clone());
         new = machinery.update_managed_fields(entry, Some(&old), new, &manager).await;
     }
@@ -193,16 +204,27 @@ async fn try_update(
     let suffix = meta::generated_name(machinery, "");
     machinery.admit(request, Operation::Update, &mut new, Some(&old), &suffix, &mut reads)?;
     let (step, verb) = (HookSteps::MUTATE, Verb::Update);
-    let mut errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?;
+    let mut errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?;
     machinery.run_mutating_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
     warnings.extend(meta::dedup_owners(&mut new));
     let subresource = Subresource::from_name(&request.subresource);
     compiled.prepare_update(&mut new, &old, subresource.clone());
     let step = HookSteps::PREPARE_UPDATE;
-    errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?);
+    errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?);
     let claims = allocate::allocate(machinery, request, &mut new, Some(&old))?;
     ownership::keep_times_if_same(&old, &mut new);
-    validate(machinery, request, &mut new, &old, subresource, errors, (asked, warnings)).await?;
+    errors.extend(compiled.validate_update(&new, &old, subresource.clone()));
+    if errors.is_empty() {
+        let step = HookSteps::VALIDATE_UPDATE;
+        errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?;
+    }
+    if !errors.is_empty() {
+        return Err(invalid_object_status(entry, &request.name, &errors));
+    }
+    machinery.check_escalation(request, &new, Some(&old))?;
+    if subresource == Subresource::None {
+        warnings.extend(compiled.warnings(&new, Some(&old)));
+    }
     machinery.validate_admission(request, Operation::Update, &new, Some(&old), &mut reads)?;
     machinery.run_validating_webhooks(request, Some(&new), Some(&old), warnings).await?;
     warnings.extend(machinery.admission_warnings(request, Operation::Update, &new, Some(&old), &reads)?);
@@ -218,13 +240,8 @@ async fn try_update(
         if options.dry_run {
             return Ok(AttemptOutcome::Unwritten(written));
         }
-        let done = machinery.commit(&key, record.mod_revision, None, &reads, released.and(counted)).await?;
-        return Ok(match done {
-            CommitOutcome::Done(_) => AttemptOutcome::Written(written),
-            CommitOutcome::Changed(now) => AttemptOutcome::Changed(now),
-            CommitOutcome::Stale => AttemptOutcome::Stale,
-            CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
-        });
+        let committed = machinery.commit(&key, record.mod_revision, None, &reads, released.and(counted)).await?;
+        return AttemptOutcome::from_commit(committed, |_| written);
     }
     let stored = machinery.to_stored(entry, &new).await?;
     if stored::has_same_content(&record.value, &stored) {
@@ -237,12 +254,7 @@ async fn try_update(
     let extra = allocate::claim_ops(machinery, claims).and(counted);
     let (stored, committed) =
         machinery.put(entry, &key, record.mod_revision, (&mut new, stored), &reads, extra).await?;
-    Ok(match committed {
-        CommitOutcome::Done(revision) => AttemptOutcome::Written(update_result(stored, new, revision)),
-        CommitOutcome::Changed(now) => AttemptOutcome::Changed(now),
-        CommitOutcome::Stale => AttemptOutcome::Stale,
-        CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
-    })
+    AttemptOutcome::from_commit(committed, |revision| update_result(stored, new, revision))
 }
 
 fn update_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
@@ -280,11 +292,8 @@ fn check_identity(
     if revision == 0 {
         if !entry.compiled.unconditional_update {
             let name = entry.name();
-            let cause = Cause {
-                reason: "FieldValueInvalid".to_owned(),
-                message: "Invalid value: 0: must be specified for an update".to_owned(),
-                field: "metadata.resourceVersion".to_owned(),
-            };
+            let cause =
+                Cause::invalid_value("metadata.resourceVersion", "Invalid value: 0: must be specified for an update");
             return Err(Status::invalid(name.group, name.plural, &request.name, vec![cause]));
         }
     } else if revision != record.mod_revision.0 {
@@ -332,30 +341,4 @@ fn keep_system_fields(request: &Request, new: &mut Value, old: &Value) -> Result
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(invalid_object_status(&request.kind, &request.name, &errors)) }
-}
-
-async fn validate(
-    machinery: &Machinery,
-    request: &Request,
-    new: &mut Value,
-    old: &Value,
-    subresource: Subresource,
-    mut errors: Vec<FieldError>,
-    (asked, warnings): (&mut HookCache, &mut Vec<String>),
-) -> Result<(), Status> {
-    let compiled = &request.kind.compiled;
-    let main = subresource == Subresource::None;
-    errors.extend(compiled.validate_update(new, old, subresource));
-    if errors.is_empty() {
-        let step = HookSteps::VALIDATE_UPDATE;
-        errors.extend(machinery.call_hook(request, step, Verb::Update, new, Some(old), (asked, warnings)).await?);
-    }
-    if !errors.is_empty() {
-        return Err(invalid_object_status(&request.kind, &request.name, &errors));
-    }
-    machinery.check_escalation(request, new, Some(old))?;
-    if main {
-        warnings.extend(compiled.warnings(new, Some(old)));
-    }
-    Ok(())
 }

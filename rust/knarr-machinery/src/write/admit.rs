@@ -6,7 +6,7 @@ use knarr_admission::param_access;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
 use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, Pass, Read};
-use knarr_store::{KeySpace, LEVEL_UNCHANGED};
+use knarr_store::LEVEL_UNCHANGED;
 use knarr_value::{Str, Value};
 
 use crate::admission_context::AdmissionContext;
@@ -23,8 +23,8 @@ use crate::write::meta;
 pub(crate) struct HookCache(Vec<(HookCall, HookResult)>);
 
 impl Machinery {
-    /// Lets the declared admission plugins change or refuse `value`, and adds what they read to `reads`. suffix: five
-    /// random letters for names that they generate.
+    /// Runs the mutating admission plugins on `value`, and adds what they read to `reads`. `suffix` is the random part of
+    /// any names that they generate.
     pub(crate) fn admit(
         &self,
         request: &Request,
@@ -35,7 +35,7 @@ impl Machinery {
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let admission = admission_request(request, operation, old, suffix);
-        let found = self.read_for_admission(Pass::Mutate, &admission, request, value, reads)?;
+        let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Mutate, &admission, value, reads)?;
         request.kind.compiled.admit(&admission, value, &found).map_err(denial_status)
     }
 
@@ -82,10 +82,10 @@ impl Machinery {
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let admission = admission_request(request, operation, old, "");
-        let found = self.read_for_admission(Pass::Validate, &admission, request, value, reads)?;
+        let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Validate, &admission, value, reads)?;
         if operation != Operation::Delete && self.is_audited() {
             let mut own = ReadSet { found: reads.found.clone(), ..ReadSet::default() };
-            let found = self.read_for_admission(Pass::Warn, &admission, request, value, &mut own)?;
+            let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Warn, &admission, value, &mut own)?;
             let plugins = request.kind.compiled.plugins();
             self.annotate(plugins.flat_map(|plugin| plugin.annotations(&admission, value, &found)).collect());
         }
@@ -104,24 +104,13 @@ impl Machinery {
         let admission = admission_request(request, operation, old, "");
         // Use a separate read set: objects read only for warnings need not stay unchanged until the commit.
         let mut own = ReadSet { found: reads.found.clone(), ..ReadSet::default() };
-        let found = self.read_for_admission(Pass::Warn, &admission, request, value, &mut own)?;
+        let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Warn, &admission, value, &mut own)?;
         let plugins = request.kind.compiled.plugins();
         Ok(plugins.flat_map(|plugin| plugin.warnings(&admission, value, &found)).collect())
     }
 
     /// Reads the objects that the plugins need in one pass, and adds them to the transaction's read set.
-    pub(crate) fn read_for_admission(
-        &self,
-        pass: Pass,
-        admission: &AdmissionRequest<'_>,
-        request: &Request,
-        value: &Value,
-        reads: &mut ReadSet,
-    ) -> Result<Found, Status> {
-        self.read_plugin_inputs(&request.kind.compiled, pass, admission, value, reads)
-    }
-
-    fn read_plugin_inputs(
+    pub(crate) fn read_plugin_inputs(
         &self,
         kind: &CompiledKind,
         pass: Pass,
@@ -159,7 +148,7 @@ impl Machinery {
             return Ok(());
         };
         if read.name.is_empty() {
-            return self.read_all_wanted(entry, read, found, reads);
+            return self.read_plugin_input_list(entry, read, found, reads);
         }
         let key = entry.key(&read.namespace, &read.name);
         let record = self.get_record(&key)?;
@@ -170,7 +159,7 @@ impl Machinery {
     }
 
     /// Finds all objects that `wanted` requests: of a kind, or of a kind in one namespace.
-    fn read_all_wanted(
+    fn read_plugin_input_list(
         &self,
         entry: &KindEntry,
         wanted: &Read,
@@ -178,14 +167,7 @@ impl Machinery {
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let (from, to) = entry.range(&wanted.namespace);
-        let mut records = Vec::new();
-        let revision = self
-            .store
-            .visit(KeySpace::Cluster, &from, &to, None, &mut |key, record| {
-                records.push((key.clone(), Arc::clone(record)));
-                true
-            })
-            .map_err(|error| self.store_status(&error))?;
+        let (records, revision) = self.read_records(entry, &wanted.namespace)?;
         for (key, record) in &records {
             let (namespace, name) = entry.split_key(key);
             let object = self.parsed.get(entry, key, record)?;
@@ -220,14 +202,14 @@ impl Machinery {
         operation: Verb,
         value: &mut Value,
         old: Option<&Value>,
-        (asked, warnings): (&mut HookCache, &mut Vec<String>),
+        (hook_cache, warnings): (&mut HookCache, &mut Vec<String>),
     ) -> Result<Vec<FieldError>, Status> {
         if !request.kind.compiled.hooks.contains(step) {
             return Ok(Vec::new());
         }
         let same = |call: &HookCall| call.step == step && call.new == *value && call.old.as_ref() == old;
-        let answer = match asked.0.iter().find(|(call, _)| same(call)) {
-            Some((_, answer)) => answer.clone(),
+        let result = match hook_cache.0.iter().find(|(call, _)| same(call)) {
+            Some((_, result)) => result.clone(),
             None => {
                 let call = HookCall {
                     kind: Arc::clone(&request.kind),
@@ -241,16 +223,15 @@ impl Machinery {
                     old: old.cloned(),
                     dry_run: !request.options.dry_run.is_empty(),
                 };
-                let answer = self.hooks.call(vec![call.clone()]).await.pop();
-                let answer = answer.unwrap_or_else(|| Err(Status::internal("a hook gave no answer")))?;
-                asked.0.push((call, answer.clone()));
-                answer
+                let result = self.hooks.call(vec![call.clone()]).await.pop();
+                let result = result.unwrap_or_else(|| Err(Status::internal("a hook gave no answer")))?;
+                hook_cache.0.push((call, result.clone()));
+                result
             }
         };
-        warnings.extend(answer.warnings);
-        if let Some(object) = answer.object {
-            // An object from Python is converted to the kind's form again. Wrong types are the hook's bug, and are
-            // reported as such.
+        warnings.extend(result.warnings);
+        if let Some(object) = result.object {
+            // Decode the hook's object again. A wrong type is a bug in the hook, so report it as an internal error.
             *value = request
                 .kind
                 .compiled
@@ -263,7 +244,7 @@ impl Machinery {
                 })?
                 .value;
         }
-        Ok(answer.errors)
+        Ok(result.errors)
     }
 }
 

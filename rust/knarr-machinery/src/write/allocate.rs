@@ -14,6 +14,7 @@ use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op};
 use knarr_value::Value;
 
 use crate::machinery::Machinery;
+use crate::registry::prefix_end;
 use crate::request::Request;
 use crate::status::Status;
 use crate::write::commit::{ExtraOps, refusal_status};
@@ -34,11 +35,7 @@ impl Cluster for Machinery {
 
     fn reserved_keys(&self, prefix: &str) -> Vec<String> {
         let from = key_of(prefix);
-        let mut to = from.to_vec();
-        // A prefix is ASCII, so its last character has a successor.
-        if let Some(last) = to.last_mut() {
-            *last += 1;
-        }
+        let to = prefix_end(&from);
         let mut found = Vec::new();
         let visited = self.store.visit(KeySpace::Cluster, &from, &to, None, &mut |key, _| {
             found.push(String::from_utf8_lossy(&key[from.len()..]).into_owned());

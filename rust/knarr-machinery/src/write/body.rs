@@ -71,7 +71,7 @@ pub(crate) fn validate_write_options(verb: Verb, options: &Options, apply: bool)
             ));
         }
     }
-    if !options.dry_run.is_empty() && options.dry_run.iter().any(|value| value != "All") {
+    if options.dry_run.iter().any(|value| value != "All") {
         let given: Value = options.dry_run.iter().map(Str::as_str).collect();
         errors.push(FieldError::not_supported("dryRun", given, &["All"]));
     }
@@ -180,12 +180,7 @@ const NO_KIND: &str = "couldn't get version/kind; json parse error: ";
 
 /// Parses JSON or YAML. Errors: 400 with the handlers' text for data without apiVersion and kind.
 pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<Document, Status> {
-    let unrecognized = |why: String| {
-        Status::bad_request(format!(
-            "the object provided is unrecognized (must be of type {kind}): {why} ({})",
-            body_preview(body)
-        ))
-    };
+    let unrecognized = |why: String| unrecognized_body_error(kind, &why, body);
     let parsed = match encoding {
         Encoding::Yaml => {
             let mut documents = knarr_value::yaml::parse_all(body).map_err(|error| unrecognized(error.to_string()))?;
@@ -203,20 +198,23 @@ pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<
     }
 }
 
+fn unrecognized_body_error(kind: &str, why: &str, body: &[u8]) -> Status {
+    let preview = body_preview(body);
+    Status::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {why} ({preview})"))
+}
+
 /// The first bytes of a body, as kube-apiserver shows them: as text if it starts with `{`, otherwise as hex.
 fn body_preview(body: &[u8]) -> String {
     const SHOWN: usize = 30;
     if body.is_empty() {
         return "<empty>".to_owned();
     }
-    if body.first() == Some(&b'{') {
-        let shown = &body[..body.len().min(SHOWN)];
-        let text = String::from_utf8_lossy(shown);
-        return if body.len() > SHOWN { format!("{text} ...") } else { text.into_owned() };
-    }
     let shown = &body[..body.len().min(SHOWN)];
-    let hex: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
-    if body.len() > SHOWN { format!("{hex} ...") } else { hex }
+    let text = match body[0] {
+        b'{' => String::from_utf8_lossy(shown).into_owned(),
+        _ => shown.iter().map(|byte| format!("{byte:02x}")).collect(),
+    };
+    if body.len() > SHOWN { format!("{text} ...") } else { text }
 }
 
 pub(crate) fn cannot_be_handled(kind: &str, api_version: &str, expected: &str, why: &dyn std::fmt::Display) -> Status {
@@ -229,12 +227,8 @@ fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result
     let of = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or("");
     let (kind, api_version, wanted) = (of("kind"), of("apiVersion"), &expected.compiled);
     if kind.is_empty() {
-        return Err(Status::bad_request(format!(
-            "the object provided is unrecognized (must be of type {}): Object 'Kind' is missing in '{}' ({})",
-            wanted.kind,
-            String::from_utf8_lossy(body),
-            body_preview(body)
-        )));
+        let why = format!("Object 'Kind' is missing in '{}'", String::from_utf8_lossy(body));
+        return Err(unrecognized_body_error(&wanted.kind, &why, body));
     }
     if api_version != expected.api_version.as_str() {
         return Err(Status::bad_request(format!(
@@ -288,20 +282,15 @@ pub(crate) fn kind_mismatch(registry: &Registry, expected: &KindEntry, value: &V
     Some(format!("converting ({version}.{kind}) to ({package}.{}): unknown conversion", wanted.kind))
 }
 
-/// `apps/v1` -> (`apps`, `v1`); `v1` -> (``, `v1`).
+/// Splits an apiVersion into group and version. The core group is empty.
 pub(crate) fn split_api_version(api_version: &str) -> (&str, &str) {
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
 fn decode_protobuf(machinery: &Machinery, expected: &KindEntry, type_id: TypeId, body: &[u8]) -> Result<Value, Status> {
     let compiled = &expected.compiled;
-    let unknown = knarr_value::protobuf::unwrap(body).map_err(|error| {
-        Status::bad_request(format!(
-            "the object provided is unrecognized (must be of type {}): {error} ({})",
-            compiled.kind,
-            body_preview(body)
-        ))
-    })?;
+    let unknown = knarr_value::protobuf::unwrap(body)
+        .map_err(|error| unrecognized_body_error(&compiled.kind, &error.to_string(), body))?;
     let mut head = Value::default();
     head.set_path(&["apiVersion"], unknown.api_version.to_string());
     head.set_path(&["kind"], unknown.kind.to_string());

@@ -146,9 +146,8 @@ impl Machinery {
         Ok((!same).then_some(now))
     }
 
-    /// Puts an object. If it is too large because of its managedFields, it is stored without them, since they grow by
-    /// themselves (finisher of apiserver's create, update and patch). `stored` is the object's stored form. Returns the
-    /// form that was written.
+    /// Puts an object, whose encoding is `stored`, and returns the bytes that were written. An object that is too large
+    /// is retried without its managedFields, as in kube-apiserver, because clients do not control their growth.
     pub(crate) async fn put(
         &self,
         entry: &KindEntry,
@@ -200,7 +199,7 @@ pub(crate) fn invalid_object_status(entry: &KindEntry, name: &str, errors: &[Fie
     Status::invalid(group, kind, name, body::to_causes(errors))
 }
 
-/// Converts a refusal by an object's kind to a response for clients.
+/// Converts a refusal by a kind's behavior to a Status.
 pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
     match refusal {
         Refusal::Invalid(errors) => invalid_object_status(entry, name, &errors),

@@ -8,7 +8,7 @@ use knarr_base::Revision;
 use knarr_base::limits::TXN_OPS_MAX;
 use knarr_schema::admission::{ExceededLimit, Operation, Plugin, Reads as Found};
 use knarr_schema::{AdmissionRequest, Pass};
-use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record};
+use knarr_store::{Cmp, Compare, LEVEL_COUNTERS, Op, counter_value};
 use knarr_value::Value;
 
 use crate::encode::object;
@@ -24,10 +24,6 @@ use crate::write::commit::{ExtraOps, ReadSet};
 /// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
 const RELEASED_POD_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
-pub(crate) fn counter_value(record: &Record) -> i64 {
-    std::str::from_utf8(&record.value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
-}
-
 impl Machinery {
     /// The counter changes of a write: `new` is None for a deletion, `old` for a create.
     ///
@@ -42,7 +38,7 @@ impl Machinery {
         let mut extra = ExtraOps::default();
         let Some(object) = new.or(old) else { return Ok(extra) };
         let admission = admission_request(request, operation, old, "");
-        let found = self.read_for_admission(Pass::Count, &admission, request, object, reads)?;
+        let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Count, &admission, object, reads)?;
         if found.is_empty() {
             return Ok(extra);
         }
@@ -68,33 +64,36 @@ impl Machinery {
                 change.0 += sign * count.amount;
             }
         }
-        let mut full = Vec::new();
+        let mut exceeded = Vec::new();
         // The usage released by terminating pods, computed only if a limit is reached.
-        let mut lapsed: Option<ReleasedUsage> = None;
+        let mut released: Option<ReleasedUsage> = None;
         for (counter, (add, max)) in changes.into_iter().filter(|(_, (add, _))| *add != 0) {
             let key = key_of(&counter);
             let record = self.get_record(&key)?;
             // A counter that has overflowed or is negative is wrong, so the objects are counted again.
-            let known = record.as_deref().map(counter_value).filter(|amount| (0..i64::MAX).contains(amount));
-            let begun = known.is_some();
+            let known = record
+                .as_deref()
+                .map(|record| counter_value(Some(record)))
+                .filter(|amount| (0..i64::MAX).contains(amount));
+            let is_initialized = known.is_some();
             let exact = match known {
                 Some(amount) => i128::from(amount),
                 None => self.count_stored(plugin, &request.kind, admission, (&counter, found), extra)?,
             };
             let [used, sum] = [exact, exact + i128::from(add)].map(|sum| i64::try_from(sum).unwrap_or(i64::MAX));
-            if add > 0 && sum > max && lapsed.is_none() {
-                lapsed = Some(self.released_usage(&request.kind, admission, found)?);
+            if add > 0 && sum > max && released.is_none() {
+                released = Some(self.released_usage(&request.kind, admission, found)?);
             }
-            let freed = lapsed.as_ref().map_or(0, |lapsed| lapsed.amount_for(&counter));
-            let room = max.saturating_add(freed);
-            if add > 0 && sum > room {
-                full.push(ExceededLimit { counter, add, used: used.saturating_sub(freed), max });
+            let freed = released.as_ref().map_or(0, |released| released.amount_for(&counter));
+            let effective_max = max.saturating_add(freed);
+            if add > 0 && sum > effective_max {
+                exceeded.push(ExceededLimit { counter, add, used: used.saturating_sub(freed), max });
                 continue;
             }
             let too_many =
-                freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > RELEASED_POD_COMPARES_MAX);
-            let shared = begun && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
-            if !shared {
+                freed > 0 && released.as_ref().is_some_and(|released| released.pods.len() > RELEASED_POD_COMPARES_MAX);
+            let can_add = is_initialized && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
+            if !can_add {
                 // Compare and set the counter instead of adding to it: it is missing or invalid, a member is not
                 // upgraded yet, or there are too many terminating pods to compare.
                 let revision = record.map_or(Revision(0), |record| record.mod_revision);
@@ -103,20 +102,20 @@ impl Machinery {
                 continue;
             }
             if add > 0 {
-                extra.compare.push(Compare::CounterFits { key: key.clone(), add, max: room });
+                extra.compare.push(Compare::CounterFits { key: key.clone(), add, max: effective_max });
             }
             extra.ops.push(Op::Add { key, add });
         }
         // Require the terminating pods to be unchanged. Removing one lowers the counter, freeing its usage twice.
-        let pods = lapsed.map(|lapsed| lapsed.pods).filter(|pods| pods.len() <= RELEASED_POD_COMPARES_MAX);
+        let pods = released.map(|released| released.pods).filter(|pods| pods.len() <= RELEASED_POD_COMPARES_MAX);
         for (key, revision) in pods.unwrap_or_default() {
             extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });
         }
-        if full.is_empty() {
+        if exceeded.is_empty() {
             return Ok(());
         }
         let object = new.or(old).unwrap_or(&Value::Null);
-        Err(denial_status(plugin.exceeded(admission, object, &full, found)))
+        Err(denial_status(plugin.exceeded(admission, object, &exceeded, found)))
     }
 
     /// The sum over all stored objects of a kind in a namespace. The transaction checks that these have not changed.
@@ -129,16 +128,9 @@ impl Machinery {
         extra: &mut ExtraOps,
     ) -> Result<i128, Status> {
         let (from, to) = entry.range(admission.namespace);
-        let mut records = Vec::new();
-        let since = self
-            .store
-            .visit(KeySpace::Cluster, &from, &to, None, &mut |_, record| {
-                records.push(std::sync::Arc::clone(record));
-                true
-            })
-            .map_err(|error| self.store_status(&error))?;
+        let (records, since) = self.read_records(entry, admission.namespace)?;
         let mut sum = 0;
-        for record in records {
+        for (_, record) in records {
             let counts = plugin.counts(
                 admission,
                 &object::decode_for_metadata(entry, &record.value, record.mod_revision)?,

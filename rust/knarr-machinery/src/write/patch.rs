@@ -11,27 +11,18 @@ use crate::request::{FieldValidation, Request, Verb};
 use crate::status::{Cause, Status};
 use crate::write::body::{self, WriteOptions};
 
+/// The errors about duplicate fields in a patch.
+type DuplicateErrors = Vec<String>;
+
 /// A patch, which is parsed once. It may be applied to several states of the object, until one succeeds.
 pub(crate) enum Patch {
-    Json {
-        ops: Value,
-        strict: Vec<String>,
-    },
-    Merge {
-        patch: Value,
-        strict: Vec<String>,
-    },
-    Strategic {
-        patch: Value,
-        strict: Vec<String>,
-    },
-    Apply {
-        config: Value,
-        strict: Vec<String>,
-    },
+    Json(Value, DuplicateErrors),
+    Merge(Value, DuplicateErrors),
+    Strategic(Value, DuplicateErrors),
+    Apply(Value, DuplicateErrors),
     /// The bytes are not a valid patch. Kubernetes parses them only after it has found the object, so the error is
     /// returned then.
-    Broken(Status),
+    Invalid(Status),
 }
 
 /// The patch types of custom objects. They lack the merge keys that a strategic merge patch needs.
@@ -57,26 +48,18 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     let media_type = media_type.as_str();
     let apply = media_type == "application/apply-patch+yaml";
     let custom = request.kind.compiled.custom.is_some() && request.subresource != "scale";
-    if custom && !CUSTOM_TYPES.split(", ").any(|accepted| accepted == media_type) {
+    let is_common_type = CUSTOM_TYPES.split(", ").any(|accepted| accepted == media_type);
+    if custom && !is_common_type {
         return Err(Status::unsupported_media_type(CUSTOM_TYPES));
     }
-    if !apply
-        && !matches!(
-            media_type,
-            "application/json-patch+json" | "application/merge-patch+json" | "application/strategic-merge-patch+json"
-        )
-    {
+    if !is_common_type && media_type != "application/strategic-merge-patch+json" {
         return Err(Status::unsupported_patch());
     }
     let options = body::validate_write_options(Verb::Patch, &request.options, apply)?;
     let parsed = if apply {
-        let documents = knarr_value::yaml::parse_all(&request.body)
-            .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")));
-        match documents {
-            Ok(mut documents) if !documents.is_empty() => Ok(documents.swap_remove(0)),
-            Ok(_) => Ok(knarr_value::Document::default()),
-            Err(status) => Err(status),
-        }
+        knarr_value::yaml::parse_all(&request.body)
+            .map(|documents| documents.into_iter().next().unwrap_or_default())
+            .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))
     } else {
         let decoding = match (media_type, options.validation) {
             (
@@ -89,7 +72,7 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     };
     let parsed = match parsed {
         Ok(parsed) => parsed,
-        Err(status) => return Ok((Patch::Broken(status), options)),
+        Err(status) => return Ok((Patch::Invalid(status), options)),
     };
     let strict: Vec<String> = parsed.strict_errors().collect();
     let value = parsed.value;
@@ -105,25 +88,25 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
         })
     };
     let patch = match media_type {
-        "application/json-patch+json" if value.as_list().is_none() => Patch::Broken(expects("array")),
-        "application/json-patch+json" => Patch::Json { ops: value, strict },
+        "application/json-patch+json" if value.as_list().is_none() => Patch::Invalid(expects("array")),
+        "application/json-patch+json" => Patch::Json(value, strict),
         "application/apply-patch+yaml" => {
-            let said =
+            let describe =
                 |(line, key): &(usize, String)| format!("\n  line {line}: key {} already set in map", quote(key));
-            let lines: String = parsed.repeated.iter().map(said).collect();
+            let lines: String = parsed.repeated.iter().map(describe).collect();
             let strict = if lines.is_empty() { Vec::new() } else { vec![format!("yaml: unmarshal errors:{lines}")] };
-            Patch::Apply { config: value, strict }
+            Patch::Apply(value, strict)
         }
-        _ if value.as_map().is_none() => Patch::Broken(expects("object")),
-        "application/merge-patch+json" => Patch::Merge { patch: value, strict },
-        _ => Patch::Strategic { patch: value, strict },
+        _ if value.as_map().is_none() => Patch::Invalid(expects("object")),
+        "application/merge-patch+json" => Patch::Merge(value, strict),
+        _ => Patch::Strategic(value, strict),
     };
     Ok((patch, options))
 }
 
 impl Patch {
     pub fn is_apply(&self) -> bool {
-        matches!(self, Patch::Apply { .. })
+        matches!(self, Patch::Apply(..))
     }
 
     /// Applies the patch to `old`. The result is decoded and has defaults; its owners are not updated yet.
@@ -147,17 +130,17 @@ impl Patch {
         })?;
         // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
         let shown = || match self {
-            Patch::Strategic { patch, .. } => format_go_value(patch),
+            Patch::Strategic(patch, ..) => format_go_value(patch),
             _ => render_patched_document(request, old, self),
         };
-        if !matches!(self, Patch::Strategic { .. })
+        if !matches!(self, Patch::Strategic(..))
             && let Some(why) = body::kind_mismatch(&machinery.registry(), &request.kind, &value)
         {
             return Err(decode_error(&shown(), &why));
         }
         let decoded = compiled.decode(value).map_err(|error| match self {
             // Match Kubernetes' messages: it converts the result of a strategic patch, but decodes the others.
-            Patch::Strategic { .. } => decode_error(&shown(), error.converter_message()),
+            Patch::Strategic(..) => decode_error(&shown(), error.converter_message()),
             _ => decode_error(&shown(), &error.to_string()),
         })?;
         warnings.extend(validate_patch_fields(strict, decoded.unknown, options.validation, shown)?);
@@ -171,7 +154,7 @@ impl Patch {
 
     /// Whether the patch touches only [`STATUS_PART`].
     fn changes_only_status(&self) -> bool {
-        let (Patch::Merge { patch, .. } | Patch::Strategic { patch, .. }) = self else { return false };
+        let (Patch::Merge(patch, ..) | Patch::Strategic(patch, ..)) = self else { return false };
         let is_precondition = |name: &Str| name == "uid" || name == "resourceVersion";
         patch.as_map().into_iter().flatten().all(|(name, value)| match name.as_str() {
             "metadata" => value.as_map().is_some_and(|metadata| metadata.keys().all(is_precondition)),
@@ -186,19 +169,19 @@ impl Patch {
         strategic: impl Fn(Value, Value) -> Result<Value, PatchError>,
     ) -> Result<(Value, Vec<String>), Status> {
         match self {
-            Patch::Json { ops, strict } => {
+            Patch::Json(ops, strict) => {
                 let strict = strict.iter().map(|error| format!("json patch {error}")).collect();
                 Ok((patch::json_patch(old.clone(), ops).map_err(patch_error)?, strict))
             }
-            Patch::Merge { patch, strict } => {
+            Patch::Merge(patch, strict) => {
                 let merged = patch::merge_patch_checked(old.clone(), patch.clone()).map_err(patch_error)?;
                 Ok((merged, strict.clone()))
             }
-            Patch::Strategic { patch, strict } => {
+            Patch::Strategic(patch, strict) => {
                 Ok((strategic(old.clone(), patch.clone()).map_err(patch_error)?, strict.clone()))
             }
-            Patch::Apply { .. } => Err(Status::internal("an apply is no difference")),
-            Patch::Broken(status) => Err(status.clone()),
+            Patch::Apply(..) => Err(Status::internal("an apply is no difference")),
+            Patch::Invalid(status) => Err(status.clone()),
         }
     }
 
@@ -212,7 +195,7 @@ impl Patch {
         now: WallTime,
     ) -> Result<Value, Status> {
         match self {
-            Patch::Apply { config, .. } => {
+            Patch::Apply(config, ..) => {
                 ownership::apply(schema, live, config, manager, force, now).map_err(apply_error)
             }
             _ => Err(Status::internal("not an apply")),
@@ -242,7 +225,7 @@ impl Patch {
             status.message = format!("failed to convert old object: {}", status.message);
             status
         })??;
-        if let Patch::Apply { strict, .. } = self
+        if let Patch::Apply(_, strict) = self
             && !strict.is_empty()
         {
             let text = format!("error converting YAML to JSON: {}", strict.join(", "));
@@ -279,13 +262,9 @@ fn validate_patch_fields(
     }
 }
 
-/// The patch's result is not an object of the kind. The error names the patch as a field of the request.
+/// Returns the error for a patch whose result is not an object of the kind.
 fn decode_error(shown: &str, why: &str) -> Status {
-    let cause = Cause {
-        reason: "FieldValueInvalid".to_owned(),
-        message: format!("Invalid value: {}: {why}", quote(shown)),
-        field: "patch".to_owned(),
-    };
+    let cause = Cause::invalid_value("patch", format!("Invalid value: {}: {why}", quote(shown)));
     Status::invalid("", "", "", vec![cause])
 }
 

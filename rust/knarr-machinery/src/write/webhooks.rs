@@ -79,14 +79,14 @@ impl Subject<'_> {
 struct Reinvocation {
     second: bool,
     changed: bool,
-    asked: Vec<usize>,
-    again: Vec<usize>,
+    invoked: Vec<usize>,
+    to_reinvoke: Vec<usize>,
 }
 
 impl Reinvocation {
     fn record_mutation(&mut self) {
         self.changed = true;
-        self.again.append(&mut self.asked);
+        self.to_reinvoke.append(&mut self.invoked);
     }
 }
 
@@ -191,12 +191,12 @@ impl Machinery {
             return Ok(());
         }
         let old_shown = old.map(|old| view.to_webhook_form(old));
-        let settle = |shown| view.normalize(shown);
+        let normalize = |shown| view.normalize(shown);
         let mut rounds = Reinvocation::default();
         let mut shown = Some(view.to_webhook_form(value));
         for second in [false, true] {
             rounds.second = second;
-            self.run_mutation_round(&view.subject, &mut shown, old_shown.as_ref(), &settle, &mut rounds, warnings)
+            self.run_mutation_round(&view.subject, &mut shown, old_shown.as_ref(), &normalize, &mut rounds, warnings)
                 .await?;
             if !rounds.changed {
                 return Ok(());
@@ -216,31 +216,31 @@ impl Machinery {
         Ok(())
     }
 
-    /// Asks the mutating webhooks one after another, and collects their warnings.
+    /// Calls the mutating webhooks one after another, and collects their warnings.
     async fn run_mutation_round(
         &self,
         subject: &Subject<'_>,
         object: &mut Option<Value>,
         old: Option<&Value>,
-        settle: Normalizer<'_>,
+        normalize: Normalizer<'_>,
         rounds: &mut Reinvocation,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let configured = self.admission_config();
         for (index, webhook) in configured.mutating.iter().enumerate() {
-            if rounds.second && !rounds.again.contains(&index) {
+            if rounds.second && !rounds.to_reinvoke.contains(&index) {
                 continue;
             }
             let Some(asked) = self.call_webhook(webhook, subject, (object.as_ref(), old), true).await.transpose()
             else {
                 continue;
             };
-            let place = format!("round_{}_index_{index}", u8::from(rounds.second));
+            let position = format!("round_{}_index_{index}", u8::from(rounds.second));
             if !matches!(&asked, Ok(WebhookOutcome::Admitted(admitted, _)) if admitted.patch.is_some()) {
-                self.annotate_mutation(webhook, &place, false, None);
+                self.annotate_mutation(webhook, &position, false, None);
             }
             let WebhookOutcome::Admitted(admitted, found) = asked? else {
-                self.annotate_failed_open(webhook, "mutation", &place);
+                self.annotate_failed_open(webhook, "mutation", &position);
                 continue;
             };
             warnings.extend(admitted.warnings);
@@ -251,15 +251,15 @@ impl Machinery {
                         "admission webhook {name} attempted to modify the object, which is not supported for this operation"
                     )));
                 };
-                let new = settle(self.apply_webhook_patch(subject, &found, shown, &patch).await?)?;
-                self.annotate_mutation(webhook, &place, new != *shown, Some(&patch));
+                let new = normalize(self.apply_webhook_patch(subject, &found, shown, &patch).await?)?;
+                self.annotate_mutation(webhook, &position, new != *shown, Some(&patch));
                 if new != *shown {
                     *shown = new;
                     rounds.record_mutation();
                 }
             }
             if webhook.reinvoked {
-                rounds.asked.push(index);
+                rounds.invoked.push(index);
             }
         }
         Ok(())
@@ -281,7 +281,7 @@ impl Machinery {
         self.convert(&patched, &subject.kind).await
     }
 
-    /// Asks the validating webhooks about an object that would be stored or, without `value`, deleted.
+    /// Runs policies and validating webhooks. `value` is None for a deletion, which the mutating webhooks see here too.
     pub(crate) async fn run_validating_webhooks(
         &self,
         request: &Request,

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
+
+use crate::errors::os_error;
 
 /// Creates the result of a call on the loop's thread.
 type MakeResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -76,7 +77,7 @@ pub struct Completions {
 impl Completions {
     #[new]
     fn new() -> PyResult<Self> {
-        let queue = Queue::new().map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let queue = Queue::new().map_err(os_error)?;
         Ok(Self { queue: Arc::new(queue) })
     }
 
@@ -113,8 +114,4 @@ impl Completions {
         }
         Ok(())
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Completions>()
 }

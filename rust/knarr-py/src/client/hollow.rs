@@ -23,7 +23,7 @@ type SampleRow<'py> = (u32, bool, f64, f64, u64, Option<(u16, Bound<'py, PyBytes
 
 fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
     let now = Instant::now();
-    let tell = |sample: Sample| {
+    let to_row = |sample: Sample| {
         let age = now.saturating_duration_since(sample.began).as_secs_f64();
         let (revision, failure) = match sample.outcome {
             Ok(revision) => (revision, None),
@@ -31,7 +31,7 @@ fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
         };
         (sample.number, sample.is_deletion, age, sample.took.as_secs_f64(), revision, failure)
     };
-    samples.into_iter().map(tell).collect()
+    samples.into_iter().map(to_row).collect()
 }
 
 fn parse_templates(texts: &[String]) -> PyResult<Vec<Template>> {
@@ -47,7 +47,7 @@ fn check_rate(rate: f64) -> PyResult<f64> {
 
 /// Simulated nodes, which run no containers.
 #[pyclass(frozen, module = "knarr._core")]
-struct HollowNodes {
+pub(crate) struct HollowNodes {
     nodes: Nodes,
     transport: Py<Transport>,
 }
@@ -146,7 +146,7 @@ impl HollowNodes {
 
 /// Requests from one template at a given rate.
 #[pyclass(frozen, module = "knarr._core")]
-struct Volley(knarr_hollow::RequestRun);
+pub(crate) struct Volley(knarr_hollow::RequestRun);
 
 #[pymethods]
 impl Volley {
@@ -168,7 +168,7 @@ impl Volley {
         let delete = delete.map(|(after, paths, body)| {
             PyResult::Ok((to_duration(after)?, parse_templates(&paths)?, Template::new(&body)))
         });
-        let shots = RequestPlan {
+        let plan = RequestPlan {
             method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
             paths: parse_templates(&paths)?,
             body: Template::new(body),
@@ -179,7 +179,7 @@ impl Volley {
             delete: delete.transpose()?,
         };
         let _inside = runtime()?.enter();
-        Ok(Self(knarr_hollow::RequestRun::new(transport.get().client.clone(), shots)))
+        Ok(Self(knarr_hollow::RequestRun::new(transport.get().client.clone(), plan)))
     }
 
     #[getter]
@@ -208,7 +208,7 @@ impl Volley {
 
 /// Watches that are opened at a given rate and kept open.
 #[pyclass(frozen, module = "knarr._core")]
-struct HeldWatches(Watches);
+pub(crate) struct HeldWatches(Watches);
 
 #[pymethods]
 impl HeldWatches {
@@ -245,7 +245,7 @@ impl HeldWatches {
 
 /// The state of objects, from one list and its watch.
 #[pyclass(frozen, module = "knarr._core")]
-struct Track(knarr_hollow::Tracker);
+pub(crate) struct Track(knarr_hollow::Tracker);
 
 #[pymethods]
 impl Track {
@@ -299,11 +299,4 @@ impl Track {
     fn cancel(&self) {
         self.0.cancel();
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<HollowNodes>()?;
-    m.add_class::<Volley>()?;
-    m.add_class::<HeldWatches>()?;
-    m.add_class::<Track>()
 }

@@ -8,7 +8,7 @@ use crate::client::view::{View, view_error};
 /// The Python binding of [`knarr_view::Ownership`].
 #[pyclass(frozen, module = "knarr._core")]
 #[derive(Default)]
-struct Ownership(Mutex<knarr_view::Ownership>);
+pub(crate) struct Ownership(Mutex<knarr_view::Ownership>);
 
 #[pymethods]
 impl Ownership {
@@ -26,11 +26,7 @@ impl Ownership {
     }
 
     fn take(&self, py: Python<'_>, number: usize) -> Vec<String> {
-        let told = py.detach(|| self.0.lock().take_uids_to_check(number));
-        told.iter().map(ToString::to_string).collect()
+        let uids = py.detach(|| self.0.lock().take_uids_to_check(number));
+        uids.iter().map(ToString::to_string).collect()
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Ownership>()
 }

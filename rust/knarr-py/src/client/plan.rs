@@ -1,4 +1,4 @@
-//! Converts the plans of controllers for `knarr_client`, and the results back for Python.
+//! Converts the plans of controllers to steps of `knarr_client`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -8,10 +8,11 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use knarr_client::{Call, Step};
 use knarr_value::json;
-use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 
+use crate::errors::value_error;
 use crate::values::codec::{depth_error, from_python};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,21 +26,20 @@ pub fn parse_steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
     let mut ranges = Vec::with_capacity(given.len());
     let mut steps = Vec::with_capacity(given.len());
     for step in given {
-        let (group, method, path, body, content_type, good, absent): StepFields<'_> = step.extract()?;
-        let wrong = |why: String| PyValueError::new_err(why);
+        let (group, method, path, body, content_type, tolerated, absent): StepFields<'_> = step.extract()?;
         ranges.push(if body.is_none() { 0..0 } else { bodies.add(&body)? });
         steps.push(Step {
             call: Call {
-                method: Method::from_bytes(method.as_bytes()).map_err(|error| wrong(error.to_string()))?,
+                method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
                 path,
                 body: Bytes::new(),
-                content_type: HeaderValue::from_str(&content_type).map_err(|error| wrong(error.to_string()))?,
+                content_type: HeaderValue::from_str(&content_type).map_err(value_error)?,
                 accept: HeaderValue::from_static("application/json"),
                 timeout: REQUEST_TIMEOUT,
             },
             group,
-            missing_ok: good == "missing",
-            exists_ok: good == "exists",
+            missing_ok: tolerated == "missing",
+            exists_ok: tolerated == "exists",
             absent: (!absent.is_empty()).then(|| absent.into()),
         });
     }

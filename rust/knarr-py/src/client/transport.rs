@@ -118,12 +118,6 @@ impl Factories {
     }
 }
 
-impl From<Result<Outcome, Error>> for Outcome {
-    fn from(result: Result<Outcome, Error>) -> Self {
-        result.unwrap_or_else(Self::Failed)
-    }
-}
-
 /// How the caller waits: in an event loop, or by blocking.
 pub type Waiter<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
 
@@ -137,7 +131,7 @@ pub fn run_call(
     run_boxed(py, on, factories, Box::pin(work))
 }
 
-/// This function is not generic, so tokio's task code is compiled once for all calls.
+/// The non-generic part of [`run_call`], which is compiled once for all calls.
 fn run_boxed(
     py: Python<'_>,
     on: Waiter<'_>,
@@ -176,7 +170,7 @@ fn run_boxed(
 
 /// A call in progress.
 #[pyclass(frozen, module = "knarr._core")]
-struct Pending(AbortHandle);
+pub(crate) struct Pending(AbortHandle);
 
 #[pymethods]
 impl Pending {
@@ -481,7 +475,7 @@ struct StreamState {
 
 /// A response that is read in pieces.
 #[pyclass(frozen, module = "knarr._core")]
-struct Chunks {
+pub(crate) struct Chunks {
     state: Arc<tokio::sync::Mutex<StreamState>>,
     lines: bool,
     factories: Arc<Factories>,
@@ -534,7 +528,7 @@ impl Chunks {
 
 /// Data on numbered channels: exec, attach, port-forward.
 #[pyclass(frozen, module = "knarr._core")]
-struct Channels {
+pub(crate) struct Channels {
     socket: Arc<Socket>,
     factories: Arc<Factories>,
 }
@@ -585,15 +579,7 @@ impl Channels {
 
 /// Return the first error in an object of a built-in kind, or None.
 #[pyfunction]
-fn check(object: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+pub(crate) fn check(object: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
     let types = types().map_err(value_error)?;
     Ok(knarr_client::check(types, &from_python(object)?))
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_function(wrap_pyfunction!(check, m)?)?;
-    m.add_class::<Transport>()?;
-    m.add_class::<Pending>()?;
-    m.add_class::<Chunks>()?;
-    m.add_class::<Channels>()
 }

@@ -181,7 +181,7 @@ fn add_subscription(view: &mut knarr_view::View, fields: &[String], mapping: Map
 }
 
 #[pyclass(frozen, module = "knarr._core")]
-struct Counts {
+pub(crate) struct Counts {
     view: SharedView,
     number: usize,
     row: Py<PyType>,
@@ -218,7 +218,7 @@ impl Counts {
 }
 
 #[pyclass(frozen, module = "knarr._core")]
-struct Lens {
+pub(crate) struct Lens {
     view: SharedView,
     slots: Vec<usize>,
     row: Py<PyType>,
@@ -422,11 +422,4 @@ fn parse_number<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>>
         Ok(float) => Ok(PyFloat::new(py, float).into_any()),
         Err(_) => Err(PyValueError::new_err(format!("{text:?} is not a number"))),
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<View>()?;
-    m.add_class::<Lens>()?;
-    m.add_class::<Counts>()?;
-    m.add("WatchStatus", m.py().get_type::<WatchStatus>())
 }

@@ -9,7 +9,7 @@ use knarr_io::dns::DnsServer;
 use pyo3::exceptions::{PyOSError, PyValueError};
 use pyo3::prelude::*;
 
-use crate::runtime::runtime;
+use crate::runtime::block_on;
 
 type Ports = Vec<(String, String, u16)>;
 type Endpoints = Vec<(String, String, Ports)>;
@@ -18,7 +18,7 @@ type Servers = Vec<(String, u16)>;
 /// Dns(zone): answers queries for names below `zone` ("cluster.local") from its records, and asks upstream servers for
 /// others.
 #[pyclass(frozen, module = "knarr._core")]
-struct Dns(DnsServer);
+pub(crate) struct Dns(DnsServer);
 
 #[pymethods]
 impl Dns {
@@ -30,8 +30,7 @@ impl Dns {
     /// Listen on (address, port), for UDP and TCP. Raises OSError.
     fn listen(&self, py: Python<'_>, address: &str, port: u16) -> PyResult<()> {
         let at = SocketAddr::new(parse_address(address)?, port);
-        let runtime = runtime()?;
-        py.detach(|| runtime.block_on(self.0.listen(at))).map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
+        block_on(py, async { self.0.listen(at).await })?.map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
     }
 
     /// set_upstreams([(address, port)], {domain: [(address, port)]}): the servers for other names, in this order.
@@ -129,8 +128,4 @@ fn parse_endpoints(endpoints: Endpoints) -> PyResult<Vec<Endpoint>> {
 
 fn to_ports(ports: Ports) -> Vec<Port> {
     ports.into_iter().map(|(name, protocol, number)| Port { name, protocol, number }).collect()
-}
-
-pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<Dns>()
 }

@@ -10,7 +10,7 @@ use knarr_gateway::{listen, tls};
 use pyo3::prelude::*;
 
 use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::runtime::{block_on, runtime};
 
 /// The fields `id`, `recoveries` and `founded` of a [`Group`].
 type GroupFields = (String, u64, u64);
@@ -28,7 +28,7 @@ fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
 /// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
 /// ADDRESS:PORT. ca_file: where `ca` came from; it is read again for each connection.
 #[pyclass(frozen, module = "knarr._core")]
-struct Forwarder(Core);
+pub(crate) struct Forwarder(Core);
 
 #[pymethods]
 impl Forwarder {
@@ -79,20 +79,15 @@ impl Forwarder {
 
 /// Ask masters for /readyz, all at once. None for each that does not respond in time.
 #[pyfunction]
-fn ask_masters(
+pub(crate) fn ask_masters(
     py: Python<'_>,
     ca: &[u8],
     masters: Vec<String>,
     seconds: f64,
 ) -> PyResult<Vec<Option<ReadinessFields>>> {
     let (tls, masters) = (tls::config_with_ca(ca).map_err(value_error)?, parse_addresses(&masters)?);
-    let (runtime, limit) = (runtime()?, Duration::try_from_secs_f64(seconds).map_err(value_error)?);
-    let answers = py.detach(|| runtime.block_on(readiness::probe_all(&tls, &masters, limit)));
+    let limit = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
+    let answers = block_on(py, async { readiness::probe_all(&tls, &masters, limit).await })?;
     let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (to_group_fields(group), id)));
     Ok(answers.into_iter().map(|answer| answer.map(converted)).collect())
-}
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_function(wrap_pyfunction!(ask_masters, m)?)?;
-    m.add_class::<Forwarder>()
 }

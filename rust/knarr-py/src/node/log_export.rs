@@ -11,7 +11,7 @@ use crate::node::logs::{LogFilter, LogStore};
 
 /// Reads batches of lines for one receiver. Its methods release the GIL while they block.
 #[pyclass(frozen, module = "knarr._core")]
-struct LogExport(Mutex<Export>);
+pub(crate) struct LogExport(Mutex<Export>);
 
 #[pymethods]
 impl LogExport {
@@ -53,7 +53,7 @@ impl LogExport {
 }
 
 #[pyfunction]
-fn otlp_rejected_lines(response: &[u8]) -> u64 {
+pub(crate) fn otlp_rejected_lines(response: &[u8]) -> u64 {
     export::rejected_lines(response)
 }
 
@@ -61,7 +61,7 @@ fn otlp_rejected_lines(response: &[u8]) -> u64 {
 type Row<'py> = (i64, u64, u64, Bound<'py, PyBytes>);
 
 #[pyclass(frozen, module = "knarr._core")]
-struct VictoriaLogsQuery(export::VictoriaLogsQuery);
+pub(crate) struct VictoriaLogsQuery(export::VictoriaLogsQuery);
 
 #[pymethods]
 impl VictoriaLogsQuery {
@@ -86,7 +86,7 @@ impl VictoriaLogsQuery {
 }
 
 #[pyclass(frozen, module = "knarr._core")]
-struct VictoriaLogsRows(Mutex<export::Rows>);
+pub(crate) struct VictoriaLogsRows(Mutex<export::Rows>);
 
 #[pymethods]
 impl VictoriaLogsRows {
@@ -99,11 +99,4 @@ impl VictoriaLogsRows {
         let rows = rows.ok_or_else(|| value_error("not a row of VictoriaLogs"))?;
         Ok(Some(rows.iter().map(|row| (row.time, row.source, row.number, PyBytes::new(py, &row.record))).collect()))
     }
-}
-
-pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<LogExport>()?;
-    module.add_class::<VictoriaLogsQuery>()?;
-    module.add_class::<VictoriaLogsRows>()?;
-    module.add_function(wrap_pyfunction!(otlp_rejected_lines, module)?)
 }

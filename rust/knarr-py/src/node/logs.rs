@@ -58,7 +58,7 @@ fn to_labels(object: &Bound<'_, PyAny>) -> PyResult<Labels> {
 /// LogLabels(labels): a pod's labels, cut to the store's limit. The pod's containers share one instance.
 #[pyclass(frozen, eq, module = "knarr._core")]
 #[derive(PartialEq)]
-struct LogLabels(Labels);
+pub(crate) struct LogLabels(Labels);
 
 #[pymethods]
 impl LogLabels {
@@ -172,7 +172,7 @@ impl LogStore {
 }
 
 #[pyclass(frozen, module = "knarr._core")]
-struct LogSearch(Mutex<Search>);
+pub(crate) struct LogSearch(Mutex<Search>);
 
 #[pymethods]
 impl LogSearch {
@@ -180,11 +180,4 @@ impl LogSearch {
     fn read<'py>(&self, py: Python<'py>) -> Option<(Bound<'py, PyBytes>, bool)> {
         py.detach(|| self.0.lock().read()).map(|(records, is_idle)| (PyBytes::new(py, &records), is_idle))
     }
-}
-
-pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<LogFilter>()?;
-    module.add_class::<LogLabels>()?;
-    module.add_class::<LogStore>()?;
-    module.add_class::<LogSearch>()
 }

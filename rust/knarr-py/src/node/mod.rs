@@ -4,6 +4,5 @@ pub(crate) mod dns;
 pub(crate) mod forwarder;
 pub(crate) mod log_export;
 pub(crate) mod logs;
-pub(crate) mod pause;
 pub(crate) mod server;
 pub(crate) mod spdy;

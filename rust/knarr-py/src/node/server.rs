@@ -18,20 +18,24 @@ use pyo3::prelude::*;
 use tokio::sync::{oneshot, watch};
 
 use crate::errors::{format_exception, value_error};
-use crate::runtime::runtime;
+use crate::runtime::{block_on, runtime};
 use crate::server::routes::PyColdRequest;
 
 type ReplySender = oneshot::Sender<Result<NodeReply, String>>;
 
 /// One request. Read `request`, then respond once, with respond, begin (and write, end) or proxy, from any thread.
 #[pyclass(frozen, module = "knarr._core")]
-struct NodeCall {
+pub(crate) struct NodeCall {
     request: Py<PyColdRequest>,
     answer: Mutex<Option<ReplySender>>,
     writer: Mutex<Option<StreamWriter>>,
 }
 
 impl NodeCall {
+    fn writer(&self) -> PyResult<StreamWriter> {
+        self.writer.lock().clone().ok_or_else(|| PyRuntimeError::new_err("call begin before write"))
+    }
+
     fn send_reply(&self, reply: NodeReply) -> PyResult<()> {
         let answer =
             self.answer.lock().take().ok_or_else(|| PyRuntimeError::new_err("the call was already answered"))?;
@@ -96,12 +100,6 @@ impl NodeCall {
     }
 }
 
-impl NodeCall {
-    fn writer(&self) -> PyResult<StreamWriter> {
-        self.writer.lock().clone().ok_or_else(|| PyRuntimeError::new_err("call begin before write"))
-    }
-}
-
 /// A Python callable that gets each call, and may answer it later.
 struct PyHandler(Arc<Py<PyAny>>);
 
@@ -130,7 +128,7 @@ impl NodeHandler for PyHandler {
 /// Authorization header. With only the header, the user is `system:anonymous`, and the handler has to check it. `handler(call)`
 /// gets each request on some thread, returns immediately, and answers the NodeCall at any time.
 #[pyclass(frozen, module = "knarr._core")]
-struct NodeServer {
+pub(crate) struct NodeServer {
     at: SocketAddr,
     core: Arc<Core>,
     tls: Arc<ServerTls>,
@@ -203,16 +201,10 @@ impl NodeServer {
     fn stop(&self, py: Python<'_>) -> PyResult<()> {
         self.stop.send_replace(true);
         let serving = self.serving.lock().take();
-        let runtime = runtime()?;
         if let Some((_, task)) = serving {
             // Ignore the result: a task that panicked has stopped too.
-            let _ = py.detach(|| runtime.block_on(task));
+            let _ = block_on(py, task)?;
         }
         Ok(())
     }
-}
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<NodeServer>()?;
-    m.add_class::<NodeCall>()
 }

@@ -12,7 +12,7 @@ use crate::errors::value_error;
 type EventFields = (&'static str, u32, HashMap<String, String>, Vec<u8>);
 
 #[pyclass(frozen, module = "knarr._core")]
-struct SpdySession(Mutex<Session>);
+pub(crate) struct SpdySession(Mutex<Session>);
 
 #[pymethods]
 impl SpdySession {
@@ -53,8 +53,4 @@ fn to_event_fields(event: Event) -> Option<EventFields> {
         Event::Reset { stream, .. } => ("reset", stream, none(), Vec::new()),
         Event::Reply { .. } | Event::Headers { .. } | Event::Pong { .. } | Event::GoAway { .. } => return None,
     })
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<SpdySession>()
 }

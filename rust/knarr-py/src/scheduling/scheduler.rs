@@ -22,7 +22,7 @@ use crate::server::gateway::Gateway;
 
 /// Scheduler(gateway, configuration): schedules until `stop`. The kinds Pod, Node and Event must have been added.
 #[pyclass(frozen, module = "knarr._core")]
-struct Scheduler(Mutex<Option<SchedulerThread>>);
+pub(crate) struct Scheduler(Mutex<Option<SchedulerThread>>);
 
 #[pymethods]
 impl Scheduler {
@@ -36,7 +36,7 @@ impl Scheduler {
             groups: vec!["system:authenticated".into()],
             ..User::default()
         });
-        let (binder, asks) = (core.clone(), user.clone());
+        let (binder, scheduler_user) = (core.clone(), user.clone());
         let bind: Bind = Arc::new(move |term, bindings: Vec<Value>| -> BoxFuture<Vec<Result<(), Status>>> {
             // One check is enough, because the role allows pods/binding in every namespace.
             let attributes = Attributes {
@@ -50,13 +50,13 @@ impl Scheduler {
                     node_name: None,
                 },
             };
-            match binder.authorize(&asks, &attributes) {
-                Ok(()) => binder.bind_pods(term, &asks, bindings),
+            match binder.authorize(&scheduler_user, &attributes) {
+                Ok(()) => binder.bind_pods(term, &scheduler_user, bindings),
                 Err(status) => Box::pin(std::future::ready(bindings.iter().map(|_| Err(status.clone())).collect())),
             }
         });
         let runtime = runtime()?.handle().clone();
-        let wiring = ServerParts {
+        let parts = ServerParts {
             machinery: core.machinery.clone(),
             api: core as Arc<dyn Api>,
             bind,
@@ -67,7 +67,7 @@ impl Scheduler {
             options,
         };
         let thread = py
-            .detach(|| SchedulerThread::start(wiring))
+            .detach(|| SchedulerThread::start(parts))
             .map_err(|missing| PyRuntimeError::new_err(format!("the kind {} is not served", missing.0)))?;
         Ok(Scheduler(Mutex::new(Some(thread))))
     }
@@ -86,7 +86,7 @@ impl Scheduler {
 
 /// RemoteScheduler(transport, configuration): follows all changes, and places pods after `lead(True)`.
 #[pyclass(frozen, module = "knarr._core")]
-struct RemoteScheduler {
+pub(crate) struct RemoteScheduler {
     remote: Arc<RemoteCluster>,
     thread: Mutex<Option<SchedulerThread>>,
 }
@@ -121,9 +121,4 @@ impl RemoteScheduler {
 fn parse_options(configuration: Option<&[u8]>) -> PyResult<SchedulerOptions> {
     let options = configuration.map_or_else(|| Ok(SchedulerOptions::default()), configurations::parse);
     options.map_err(|problems| configuration_error(&problems))
-}
-
-pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<RemoteScheduler>()?;
-    module.add_class::<Scheduler>()
 }

@@ -21,11 +21,11 @@ const CHUNK_OBJECTS: usize = 1024;
 
 /// A cluster state on which pods are scheduled without a server. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
-struct Snapshot(Mutex<knarr_scheduler::Snapshot>, Arc<[CompiledKind]>);
+pub(crate) struct Snapshot(Mutex<knarr_scheduler::Snapshot>, Arc<[CompiledKind]>);
 
 /// The compiled kinds that decode and default a `Snapshot`'s objects. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
-struct Decoder(Arc<[CompiledKind]>);
+pub(crate) struct Decoder(Arc<[CompiledKind]>);
 
 #[pymethods]
 impl Decoder {
@@ -262,9 +262,4 @@ fn decode_i64s(bytes: &[u8]) -> Vec<i64> {
 pub fn configuration_error(problems: &[Problem]) -> PyErr {
     let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
     PyValueError::new_err(lines.join("\n"))
-}
-
-pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<Decoder>()?;
-    module.add_class::<Snapshot>()
 }

@@ -12,7 +12,7 @@ fn parse_json(bytes: &[u8]) -> PyResult<Value> {
 
 #[pyfunction]
 #[pyo3(signature = (policy, kinds, params=None))]
-fn check_types(
+pub(crate) fn check_types(
     py: Python<'_>,
     policy: &[u8],
     kinds: Vec<(String, Vec<u8>)>,
@@ -24,8 +24,4 @@ fn check_types(
         let params = params.map(parse_json).transpose()?;
         Ok(type_check::check(&parse_json(policy)?, &kinds, params.as_ref()))
     })
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_function(wrap_pyfunction!(check_types, m)?)
 }

@@ -9,7 +9,7 @@ use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
 use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::runtime::block_on;
 use crate::server::gateway::Gateway;
 
 /// kube-aggregator has the same timeout for discovery.
@@ -46,7 +46,7 @@ impl Aggregator {
         accept: &str,
         verify: bool,
     ) -> PyResult<(u16, String, Bound<'py, PyBytes>)> {
-        let (runtime, core, mut stop) = (runtime()?, &self.core, self.stop.subscribe());
+        let (core, mut stop) = (&self.core, self.stop.subscribe());
         let fetch = core.aggregator.fetch(&core.machinery, (group, version), (path, accept), verify, FETCH_TIMEOUT);
         let fetch = async {
             tokio::select! {
@@ -55,7 +55,7 @@ impl Aggregator {
                 fetched = fetch => fetched,
             }
         };
-        let document = py.detach(|| runtime.block_on(fetch)).map_err(PyConnectionError::new_err)?;
+        let document = block_on(py, fetch)?.map_err(PyConnectionError::new_err)?;
         Ok((document.code, document.content_type, PyBytes::new(py, &document.body)))
     }
 
@@ -63,8 +63,4 @@ impl Aggregator {
     fn stop(&self) {
         self.stop.send_replace(true);
     }
-}
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Aggregator>()
 }

@@ -44,7 +44,7 @@ impl AuditQueue {
 }
 
 #[pyfunction]
-fn start_audit(
+pub(crate) fn start_audit(
     gateway: PyRef<'_, Gateway>,
     machinery: PyRef<'_, PyMachinery>,
     policy: &[u8],
@@ -56,9 +56,4 @@ fn start_audit(
     let audit = audit.ok_or_else(|| PyValueError::new_err("this gateway is audited already"))?;
     machinery.audit.get_or_init(|| audit);
     Ok(())
-}
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<AuditQueue>()?;
-    m.add_function(wrap_pyfunction!(start_audit, m)?)
 }

@@ -6,19 +6,14 @@ use knarr_io::SystemClock;
 use pyo3::prelude::*;
 
 use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::runtime::block_on;
 use crate::server::machinery::PyMachinery;
 
 /// Move this process's clock forward, then run the machinery's periodic tasks that are due.
 #[pyfunction]
-fn advance(py: Python<'_>, machinery: PyRef<'_, PyMachinery>, seconds: f64) -> PyResult<()> {
+pub(crate) fn advance(py: Python<'_>, machinery: PyRef<'_, PyMachinery>, seconds: f64) -> PyResult<()> {
     let by = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
     SystemClock::advance(by);
-    let (shared, runtime) = (machinery.shared(), runtime()?);
-    py.detach(|| runtime.block_on(shared.tick()));
-    Ok(())
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_function(wrap_pyfunction!(advance, m)?)
+    let shared = machinery.shared();
+    block_on(py, async { shared.tick().await })
 }

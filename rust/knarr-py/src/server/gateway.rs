@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_authz::{Attributes, Decision, Target};
+use knarr_base::BorrowedFuture;
 use knarr_base::Term;
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::oidc::Configuration;
@@ -21,16 +22,17 @@ use knarr_gateway::tls::{ServerTls, client_config};
 use knarr_gateway::{Config, Gateway as Core, listen, native};
 use knarr_io::SystemClock;
 use parking_lot::Mutex;
-use pyo3::exceptions::{PyKeyError, PyOSError, PyRuntimeError, PyValueError};
+use pyo3::exceptions::{PyKeyError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
-use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::errors::{os_error, value_error};
+use crate::runtime::{block_on, runtime};
 use crate::server::machinery::PyMachinery;
-use crate::server::routes::{HandlerPool, PyColdRequest, PyRoute};
+use crate::server::routes::{HandlerPool, PyRoute};
 use crate::server::user::{PyUser, extract_user};
+use crate::values::codec::to_python;
 
 /// Code, content type, body and headers of the response to a request from this process.
 type InProcessResponse<'py> = (u16, String, Bound<'py, PyBytes>, BTreeMap<String, String>);
@@ -42,9 +44,7 @@ struct Listener {
     key: PathBuf,
 }
 
-/// Gateway(machinery, *, client_ca, ca, token_signing_key, token_keys, issuer, audiences, kubelet_client_cert,
-/// kubelet_client_key, anonymous_paths): authentication, authorization, flow control and routes in front of
-/// a Machinery. All keys and certificates are PEM bytes.
+/// Authentication, authorization, flow control and routes in front of a Machinery. Keys and certificates are PEM bytes.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Gateway {
     core: Arc<Core>,
@@ -90,8 +90,7 @@ impl Gateway {
             body_bytes_max: BODY_BYTES_MAX,
             request_timeout: REQUEST_TIMEOUT,
         };
-        let core = Core::new(machinery.shared(), Arc::new(SystemClock), config)
-            .map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let core = Core::new(machinery.shared(), Arc::new(SystemClock), config).map_err(os_error)?;
         native::serve(&core);
         let texts: Arc<Mutex<BTreeMap<String, String>>> = Arc::default();
         let shown = texts.clone();
@@ -243,15 +242,7 @@ impl Gateway {
     /// any case after `seconds` or a `stop`.
     fn leads(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
         let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
-        let runtime = runtime()?;
-        let mut stop = self.stop.subscribe();
-        let news = async {
-            tokio::select! {
-                term = self.core.wait_for_term(Term(known), wait) => term.0,
-                _ = stop.wait_for(|stop| *stop) => known,
-            }
-        };
-        Ok(py.detach(|| runtime.block_on(news)))
+        self.wait_unless_stopped(py, known, Box::pin(async { self.core.wait_for_term(Term(known), wait).await.0 }))
     }
 
     /// Whether controllers follow the leadership of this server.
@@ -263,15 +254,7 @@ impl Gateway {
     /// `known`, and in any case after `seconds` or a `stop`.
     fn defined(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
         let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
-        let runtime = runtime()?;
-        let mut stop = self.stop.subscribe();
-        let news = async {
-            tokio::select! {
-                revision = self.core.definitions.wait_for_change(known, wait) => revision,
-                _ = stop.wait_for(|stop| *stop) => known,
-            }
-        };
-        Ok(py.detach(|| runtime.block_on(news)))
+        self.wait_unless_stopped(py, known, Box::pin(self.core.definitions.wait_for_change(known, wait)))
     }
 
     /// Record that all CRDs and APIServices up to this revision are being served.
@@ -324,22 +307,9 @@ impl Gateway {
     }
 
     /// The PolicyRules that RBAC grants a user in a namespace, without empty fields.
-    fn rules_for(
-        &self,
-        user: &Bound<'_, PyAny>,
-        namespace: &str,
-    ) -> PyResult<Vec<BTreeMap<&'static str, Vec<String>>>> {
-        let rules = self.core.authorizer.rules_for(&extract_user(user)?, namespace).into_iter().map(|rule| {
-            let fields = [
-                ("verbs", rule.verbs),
-                ("apiGroups", rule.groups),
-                ("resources", rule.resources),
-                ("resourceNames", rule.names),
-                ("nonResourceURLs", rule.urls),
-            ];
-            fields.into_iter().filter(|(_, values)| !values.is_empty()).collect()
-        });
-        Ok(rules.collect())
+    fn rules_for<'py>(&self, user: &Bound<'py, PyAny>, namespace: &str) -> PyResult<Bound<'py, PyAny>> {
+        let rules = self.core.authorizer.rules_for(&extract_user(user)?, namespace);
+        to_python(user.py(), &rules.iter().map(knarr_authz::Rule::to_value).collect())
     }
 
     /// Sign the claims (a JSON object) as a service-account token, ES256.
@@ -365,11 +335,8 @@ impl Gateway {
         headers: BTreeMap<String, String>,
     ) -> PyResult<InProcessResponse<'py>> {
         let user = Arc::new(extract_user(user)?);
-        let runtime = runtime()?;
-        let answer = py.detach(|| {
-            let headers = knarr_gateway::cold::header_map(&headers);
-            runtime.block_on(self.core.clone().call_in_process(user, method, uri, headers, body.into()))
-        });
+        let headers = knarr_gateway::cold::header_map(&headers);
+        let answer = block_on(py, self.core.clone().call_in_process(user, method, uri, headers, body.into()))?;
         let answer = answer.map_err(|status| PyValueError::new_err(status.message))?;
         let headers: BTreeMap<String, String> =
             knarr_gateway::cold::header_texts(answer.headers()).into_iter().collect();
@@ -381,25 +348,27 @@ impl Gateway {
     fn stop(&self, py: Python<'_>) -> PyResult<()> {
         self.stop.send_replace(true);
         let serving = std::mem::take(&mut *self.serving.lock());
-        let runtime = runtime()?;
-        py.detach(|| {
-            for task in serving {
-                // Ignore the result: a task that panicked has stopped too.
-                let _ = runtime.block_on(task);
-            }
-        });
+        for task in serving {
+            // Ignore the result: a task that panicked has stopped too.
+            let _ = block_on(py, task)?;
+        }
         Ok(())
     }
 }
 
 impl Gateway {
+    /// Blocks until `change` yields a value. Returns `known` if the gateway stops first.
+    fn wait_unless_stopped(&self, py: Python<'_>, known: u64, change: BorrowedFuture<'_, u64>) -> PyResult<u64> {
+        let mut stop = self.stop.subscribe();
+        block_on(py, async {
+            tokio::select! {
+                value = change => value,
+                _ = stop.wait_for(|stop| *stop) => known,
+            }
+        })
+    }
+
     pub(crate) fn core(&self) -> &Arc<Core> {
         &self.core
     }
-}
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Gateway>()?;
-    m.add_class::<PyUser>()?;
-    m.add_class::<PyColdRequest>()
 }

@@ -79,7 +79,7 @@ impl PythonHooks {
     fn start() -> PyResult<Arc<Self>> {
         let queue = Arc::new(HookQueue { jobs: Mutex::default(), filled: Condvar::new(), hooks: Mutex::default() });
         let of_thread = Arc::clone(&queue);
-        start_thread("knarr-hooks", move || run_hooks(&of_thread))?;
+        start_thread("knarr-hooks", Box::new(move || run_hooks(&of_thread)))?;
         Ok(Arc::new(Self { queue }))
     }
 }
@@ -207,7 +207,6 @@ pub(crate) struct PyMachinery {
 }
 
 impl PyMachinery {
-    #[allow(dead_code)]
     pub(crate) fn shared(&self) -> Arc<Machinery> {
         Arc::clone(&self.machinery)
     }
@@ -264,7 +263,7 @@ impl PyMachinery {
             types,
         });
         let weak = Arc::downgrade(&machinery);
-        start_thread("knarr-tick", move || run_ticker(&weak))?;
+        start_thread("knarr-tick", Box::new(move || run_ticker(&weak)))?;
         Ok(Self { machinery, hooks, library: knarr_kinds::library(), audit: OnceLock::new() })
     }
 
@@ -387,10 +386,8 @@ impl PyMachinery {
         let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, true));
         let response = py.detach(|| block_on(audit::run_audited(trail, self.machinery.handle(request))));
         let code = response.code();
-        let answered = match &response {
-            Response::Whole { content_type, .. } | Response::Watch { content_type, .. } => *content_type,
-        };
-        Ok((code, answered, PyBytes::new(py, &response.body())))
+        let (Response::Whole { content_type, .. } | Response::Watch { content_type, .. }) = response;
+        Ok((code, content_type, PyBytes::new(py, &response.body())))
     }
 
     /// decode(group, version, plural, object) -> (object in canonical form, strict errors). Raises ValueError with Go's
@@ -517,8 +514,4 @@ impl PyMachinery {
         let cells = entry.compiled.columns.cells(&from_python(object)?, now);
         Ok((to_python(py, &columns)?, to_python(py, &Value::List(cells))?))
     }
-}
-
-pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<PyMachinery>()
 }

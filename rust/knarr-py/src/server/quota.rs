@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use knarr_machinery::Machinery;
 use knarr_store::{KeySpace, StoreLimits};
-use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
-use crate::runtime::runtime;
+use crate::errors::os_error;
+use crate::runtime::block_on;
 use crate::server::machinery::PyMachinery;
 use crate::storage::records::build_txn;
 use crate::storage::store::Store;
@@ -19,7 +19,7 @@ const RECORDS_END: &str = "knarr/quota0";
 
 /// Quota(store, machinery): sets the store's size limit and reports its usage.
 #[pyclass(frozen, module = "knarr._core")]
-struct Quota {
+pub(crate) struct Quota {
     store: Py<Store>,
     machinery: Arc<Machinery>,
 }
@@ -54,7 +54,7 @@ impl Quota {
     fn published(&self, py: Python<'_>) -> PyResult<BTreeMap<String, String>> {
         let (from, to) = (RECORDS.as_bytes(), RECORDS_END.as_bytes());
         let read = py.detach(|| self.store.get().raw().range(KeySpace::Cluster, from, to, None, 0));
-        let (page, _) = read.map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let (page, _) = read.map_err(os_error)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(page.records.iter().map(|(key, record)| (text(&key[RECORDS.len()..]), text(&record.value))).collect())
     }
@@ -62,12 +62,7 @@ impl Quota {
     /// Writes a master's record, or deletes it. Raises OSError.
     fn publish(&self, py: Python<'_>, name: &str, value: Option<String>) -> PyResult<()> {
         let txn = build_txn(vec![(format!("{RECORDS}{name}").into(), value.map(Into::into))], Vec::new());
-        let runtime = runtime()?;
-        let written = py.detach(|| runtime.block_on(self.store.get().raw().txn(txn)));
-        written.map(drop).map_err(|error| PyOSError::new_err(error.to_string()))
+        let written = block_on(py, async { self.store.get().raw().txn(txn).await })?;
+        written.map(drop).map_err(os_error)
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Quota>()
 }

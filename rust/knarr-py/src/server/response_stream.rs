@@ -43,7 +43,3 @@ impl ResponseStream {
         self.writer.lock().as_ref().is_none_or(StreamWriter::is_closed)
     }
 }
-
-pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<ResponseStream>()
-}

@@ -110,7 +110,7 @@ impl HandlerPool {
     /// Starts a handler thread, which ends when the last sender of jobs is dropped.
     fn add_thread(&self) -> std::io::Result<()> {
         let (queue, open) = (Arc::clone(&self.queue), Arc::clone(&self.open));
-        start_thread("knarr-python", move || {
+        let work = move || {
             CALLS_HANDLERS.set(true);
             loop {
                 let next = queue.lock().recv();
@@ -124,7 +124,8 @@ impl HandlerPool {
                 // Sending fails only if the client has disconnected.
                 let _ = answer.send(result);
             }
-        })?;
+        };
+        start_thread("knarr-python", Box::new(work))?;
         self.threads.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use knarr_base::Revision;
 use knarr_encryption::{EncryptedStore, Key, Keyring};
-use knarr_store::{Change, KeySpace, Sink, Store as _, StoreError};
+use knarr_store::{Change, KeySpace, Sink, Store as _};
 use parking_lot::{Condvar, Mutex};
-use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::errors::{os_error, value_error};
+use crate::runtime::block_on;
 use crate::storage::records::build_txn;
 use crate::storage::store::Store;
 
@@ -45,13 +44,9 @@ impl Sink for ChangeSignal {
 
 /// Manages the keys that encrypt a store's Secrets. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
-struct Encryption {
+pub(crate) struct Encryption {
     store: Arc<EncryptedStore>,
     signal: Arc<ChangeSignal>,
-}
-
-fn store_error(error: StoreError) -> PyErr {
-    PyOSError::new_err(error.to_string())
 }
 
 #[pymethods]
@@ -75,7 +70,7 @@ impl Encryption {
 
     #[staticmethod]
     fn keyring(py: Python<'_>, current: Key, others: Vec<Key>) -> PyResult<Bound<'_, PyBytes>> {
-        Ok(PyBytes::new(py, &EncryptedStore::encode_keyring(&current, &others).map_err(store_error)?))
+        Ok(PyBytes::new(py, &EncryptedStore::encode_keyring(&current, &others).map_err(os_error)?))
     }
 
     #[staticmethod]
@@ -93,11 +88,10 @@ impl Encryption {
     }
 
     fn census(&self, py: Python<'_>) -> PyResult<BTreeMap<String, u64>> {
-        py.detach(|| self.store.count_by_key()).map_err(store_error)
+        py.detach(|| self.store.count_by_key()).map_err(os_error)
     }
 
     fn rewrite(&self, py: Python<'_>, id: &str, limit: usize) -> PyResult<usize> {
-        let runtime = runtime()?;
         let rewrite = async {
             // All transactions start before the first is awaited, so that they share one fsync.
             let running: Vec<_> =
@@ -106,19 +100,18 @@ impl Encryption {
             for txn in running {
                 txn.await?;
             }
-            Ok(count)
+            Ok::<_, knarr_store::StoreError>(count)
         };
-        py.detach(|| runtime.block_on(rewrite)).map_err(store_error)
+        block_on(py, rewrite)?.map_err(os_error)
     }
 
     fn barrier(&self, py: Python<'_>) -> PyResult<()> {
-        let runtime = runtime()?;
-        py.detach(|| runtime.block_on(self.store.barrier())).map(|_| ()).map_err(store_error)
+        block_on(py, async { self.store.barrier().await })?.map(|_| ()).map_err(os_error)
     }
 
     fn records<'py>(&self, py: Python<'py>) -> PyResult<BTreeMap<String, (Bound<'py, PyBytes>, u64)>> {
         let read = py.detach(|| self.store.range(SPACE, RECORDS.as_bytes(), RECORDS_END.as_bytes(), None, 0));
-        let records = read.map_err(store_error)?.0.records.into_iter().map(|(path, record)| {
+        let records = read.map_err(os_error)?.0.records.into_iter().map(|(path, record)| {
             let name = String::from_utf8_lossy(&path[RECORDS.len()..]).into_owned();
             (name, (PyBytes::new(py, &record.value), record.mod_revision.0))
         });
@@ -136,8 +129,7 @@ impl Encryption {
             values.into_iter().map(|(name, value)| (path(name), Some(value))).collect(),
             expect.into_iter().map(|(name, revision)| (path(name), revision)).collect(),
         );
-        let runtime = runtime()?;
-        Ok(py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(store_error)?.succeeded)
+        Ok(block_on(py, async { self.store.txn(txn).await })?.map_err(os_error)?.succeeded)
     }
 
     fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<()> {
@@ -155,8 +147,4 @@ impl Encryption {
     fn wake(&self) {
         self.signal.notify();
     }
-}
-
-pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<Encryption>()
 }

@@ -12,7 +12,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::errors::value_error;
-use crate::runtime::runtime;
+use crate::runtime::{block_on, runtime};
 use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
@@ -23,14 +23,14 @@ const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 struct ChangeSignal {
     revision: Mutex<Revision>,
-    rung: Condvar,
+    changed: Condvar,
 }
 
 impl Sink for ChangeSignal {
     fn changes(&self, space: KeySpace, revision: Revision, _changes: &[Change]) {
         if space == SPACE {
             *self.revision.lock() = revision;
-            self.rung.notify_all();
+            self.changed.notify_all();
         }
     }
 }
@@ -42,7 +42,7 @@ type ChangeRow<'py> = (u64, Bound<'py, PyBytes>, Option<Bound<'py, PyBytes>>);
 
 /// Records(store): a program's own data in a store.
 #[pyclass(frozen, module = "knarr._core")]
-struct Records {
+pub(crate) struct Records {
     store: Arc<dyn knarr_store::Store>,
     signal: Arc<ChangeSignal>,
 }
@@ -96,8 +96,7 @@ impl Records {
         expect: Vec<(Vec<u8>, u64)>,
     ) -> PyResult<Option<u64>> {
         let txn = build_txn(changes, expect);
-        let runtime = runtime()?;
-        let outcome = py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(store_error)?;
+        let outcome = block_on(py, async { self.store.txn(txn).await })?.map_err(store_error)?;
         Ok(outcome.succeeded.then_some(outcome.revision.0))
     }
 
@@ -136,7 +135,7 @@ impl Records {
                 let mut revision = self.signal.revision.lock();
                 if *revision <= after {
                     let left = wait.saturating_sub(begun.elapsed()).min(SIGNAL_INTERVAL);
-                    self.signal.rung.wait_for(&mut revision, left);
+                    self.signal.changed.wait_for(&mut revision, left);
                 }
                 drop(revision);
                 self.store.history(SPACE, after.next())
@@ -155,8 +154,4 @@ impl Records {
             return Ok((found.iter().map(changed).collect(), after.0));
         }
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Records>()
 }

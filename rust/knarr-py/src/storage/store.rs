@@ -15,7 +15,8 @@ use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-use crate::runtime::runtime;
+use crate::errors::os_error;
+use crate::runtime::{block_on, runtime};
 
 /// A member's store. `Store.open(path)` or `Store.connect(...)`; `close()` closes it for everybody who uses it.
 #[pyclass(frozen, module = "knarr._core")]
@@ -66,6 +67,19 @@ impl Store {
             }
         }
     }
+}
+
+#[derive(IntoPyObject)]
+struct MemberFields {
+    id: u64,
+    name: String,
+    address: String,
+    voter: bool,
+    leads: bool,
+    /// Whether the member has responded recently.
+    heard: bool,
+    /// How many log entries the member is behind; None unless this store leads.
+    lag: Option<u64>,
 }
 
 fn parse_etcd_options(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options> {
@@ -147,7 +161,7 @@ impl Store {
     #[staticmethod]
     fn connect(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<Self> {
         let options = parse_etcd_options(etcd)?;
-        let opened = py.detach(|| EtcdStore::open(options)).map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let opened = py.detach(|| EtcdStore::open(options)).map_err(os_error)?;
         Ok(Self { inner: Backend::Etcd(opened), encrypted: OnceLock::new() })
     }
 
@@ -156,7 +170,7 @@ impl Store {
     #[staticmethod]
     fn check(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<()> {
         let options = parse_etcd_options(etcd)?;
-        py.detach(|| EtcdStore::check(&options)).map_err(|error| PyOSError::new_err(error.to_string()))
+        py.detach(|| EtcdStore::check(&options)).map_err(os_error)
     }
 
     /// Copies everything to an empty etcd prefix; `etcd` is as for `connect`. Nobody may write meanwhile. Returns the
@@ -164,23 +178,21 @@ impl Store {
     fn copy(&self, py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<(u64, u64, bool)> {
         let (options, store) = (parse_etcd_options(etcd)?, self.raw());
         let copied = py.detach(|| knarr_etcd::copy(&*store, &options));
-        let copied = copied.map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let copied = copied.map_err(os_error)?;
         Ok((copied.records, copied.revision.0, copied.kept))
     }
 
     /// Returns the first key at which two stores differ, or None. Raises OSError.
     fn difference(&self, py: Python<'_>, other: &Self) -> PyResult<Option<String>> {
         let (store, other) = (self.raw(), other.raw());
-        py.detach(|| knarr_etcd::first_difference(&*store, &*other))
-            .map_err(|error| PyOSError::new_err(error.to_string()))
+        py.detach(|| knarr_etcd::first_difference(&*store, &*other)).map_err(os_error)
     }
 
     /// The members of the external etcd, each with address, healthy, leads, version, bytes, problem. None for an
     /// embedded store.
     fn etcd<'py>(&self, py: Python<'py>) -> PyResult<Option<Vec<Bound<'py, PyDict>>>> {
         let Backend::Etcd(store) = &self.inner else { return Ok(None) };
-        let runtime = runtime()?;
-        let members = py.detach(|| runtime.block_on(store.members()));
+        let members = block_on(py, async { store.members().await })?;
         let described = |member: knarr_etcd::Member| {
             let dict = PyDict::new(py);
             dict.set_item("address", member.address)?;
@@ -232,57 +244,44 @@ impl Store {
         Ok(dict)
     }
 
-    /// The cluster's id and its members, each with id, name, address, voter, leads, heard (recently), lag (in entries;
-    /// None if another member leads).
-    fn members<'py>(&self, py: Python<'py>) -> PyResult<(String, Vec<Bound<'py, PyDict>>)> {
+    /// Returns the cluster's id and its members.
+    fn members(&self, py: Python<'_>) -> (String, Vec<MemberFields>) {
         let store = match &self.inner {
             Backend::Embedded(store) => store,
             Backend::Etcd(store) => {
-                let described = |master: knarr_etcd::Master| {
-                    let dict = PyDict::new(py);
-                    dict.set_item("id", master.id.0)?;
-                    dict.set_item("name", master.name)?;
-                    dict.set_item("address", master.address)?;
-                    dict.set_item("voter", true)?;
-                    dict.set_item("leads", master.leads)?;
-                    dict.set_item("heard", true)?;
-                    dict.set_item("lag", py.None())?;
-                    Ok(dict)
-                };
-                let masters: PyResult<Vec<_>> = store.masters().into_iter().map(described).collect();
-                return Ok((store.cluster().to_owned(), masters?));
+                let masters =
+                    store.masters().into_iter().map(|knarr_etcd::Master { id, name, address, leads, .. }| {
+                        MemberFields { id: id.0, name, address, voter: true, leads, heard: true, lag: None }
+                    });
+                return (store.cluster().to_owned(), masters.collect());
             }
         };
         let (membership, members) = py.detach(|| store.members());
-        let described = |status: knarr_replica::MemberStatus| {
-            let dict = PyDict::new(py);
-            dict.set_item("id", status.member.id.0)?;
-            dict.set_item("name", status.member.name)?;
-            dict.set_item("address", status.member.address)?;
-            dict.set_item("voter", status.member.voter)?;
-            dict.set_item("leads", status.leads)?;
-            dict.set_item("heard", status.is_active)?;
-            dict.set_item("lag", status.lag)?;
-            Ok(dict)
-        };
-        let members: PyResult<Vec<_>> = members.into_iter().map(described).collect();
-        Ok((format_cluster_id(membership.cluster), members?))
+        let members = members.into_iter().map(|status| MemberFields {
+            id: status.member.id.0,
+            name: status.member.name,
+            address: status.member.address,
+            voter: status.member.voter,
+            leads: status.leads,
+            heard: status.is_active,
+            lag: status.lag,
+        });
+        (format_cluster_id(membership.cluster), members.collect())
     }
 
     /// Adds a member and returns the invitation with which its host opens its store. Raises ValueError if the name is
     /// taken, RuntimeError if there is no leader.
     fn add_member<'py>(&self, py: Python<'py>, name: &str, address: &str) -> PyResult<Bound<'py, PyBytes>> {
-        let runtime = runtime()?;
         let store = self.embedded()?;
-        let added = py.detach(|| runtime.block_on(store.add_member(name, address)));
+        let added = block_on(py, async { store.add_member(name, address).await })?;
         Ok(PyBytes::new(py, &added.map_err(membership_error)?.encode()))
     }
 
     /// Removes a member permanently. Raises ValueError if it does not exist or is the last voter, RuntimeError if there
     /// is no leader.
     fn remove_member(&self, py: Python<'_>, id: u64) -> PyResult<()> {
-        let runtime = runtime()?;
         let store = self.embedded()?;
+        let runtime = runtime()?;
         py.detach(|| runtime.block_on(store.remove_member(MemberId(id)))).map_err(membership_error)
     }
 
@@ -390,8 +389,4 @@ fn membership_error(error: knarr_io::MembershipError) -> PyErr {
         knarr_io::MembershipError::Store(_) => PyRuntimeError::new_err(error.to_string()),
         _ => PyValueError::new_err(error.to_string()),
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<Store>()
 }

@@ -163,21 +163,25 @@ fn parsed_to_python<'py>(py: Python<'py>, parsed: &Document) -> PyResult<(Bound<
 }
 
 #[pyfunction]
-fn json_loads<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+pub(crate) fn json_loads<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let data = to_bytes(data)?;
     let parsed = detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?;
     to_python(py, &parsed.value)
 }
 
 #[pyfunction]
-fn json_parse<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
+pub(crate) fn json_parse<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
     let data = to_bytes(data)?;
     parsed_to_python(py, &detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?)
 }
 
 #[pyfunction]
 #[pyo3(signature = (value, *, indent = None))]
-fn json_dumps<'py>(py: Python<'py>, value: &Bound<'py, PyAny>, indent: Option<usize>) -> PyResult<Bound<'py, PyBytes>> {
+pub(crate) fn json_dumps<'py>(
+    py: Python<'py>,
+    value: &Bound<'py, PyAny>,
+    indent: Option<usize>,
+) -> PyResult<Bound<'py, PyBytes>> {
     let value = from_python(value)?;
     let mut out = Vec::with_capacity(256);
     match indent {
@@ -188,14 +192,17 @@ fn json_dumps<'py>(py: Python<'py>, value: &Bound<'py, PyAny>, indent: Option<us
 }
 
 #[pyfunction]
-fn yaml_load_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
+pub(crate) fn yaml_load_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
     let data = to_bytes(data)?;
     let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
     documents.iter().map(|d| to_python(py, &d.value)).collect()
 }
 
 #[pyfunction]
-fn yaml_parse_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Vec<(Bound<'py, PyAny>, Vec<String>)>> {
+pub(crate) fn yaml_parse_all<'py>(
+    py: Python<'py>,
+    data: &Bound<'py, PyAny>,
+) -> PyResult<Vec<(Bound<'py, PyAny>, Vec<String>)>> {
     let data = to_bytes(data)?;
     let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
     documents.iter().map(|d| parsed_to_python(py, d)).collect()
@@ -203,7 +210,7 @@ fn yaml_parse_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Ve
 
 /// A node of a YAML document as it is written.
 #[pyclass(frozen, module = "knarr._core")]
-struct YamlNode(yaml::Node);
+pub(crate) struct YamlNode(yaml::Node);
 
 #[pymethods]
 impl YamlNode {
@@ -262,7 +269,7 @@ impl YamlNode {
 }
 
 #[pyfunction]
-fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>> {
+pub(crate) fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>> {
     let data = to_bytes(data)?;
     Ok(detach_if_large(py, data.len(), || yaml::parse_nodes(&data))
         .map_err(codec_error)?
@@ -272,7 +279,7 @@ fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>
 }
 
 #[pyfunction]
-fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
+pub(crate) fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(yaml::to_string(&from_python(value)?))
 }
 
@@ -283,7 +290,7 @@ pub fn find_kind_type(api_version: &str, kind: &str) -> PyResult<knarr_value::Ty
 }
 
 #[pyfunction]
-fn protobuf_encode<'py>(py: Python<'py>, value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+pub(crate) fn protobuf_encode<'py>(py: Python<'py>, value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     let value = from_python(value)?;
     let (api_version, kind) = (value.str_at(&["apiVersion"]), value.str_at(&["kind"]));
     let id = find_kind_type(api_version, kind)?;
@@ -292,7 +299,7 @@ fn protobuf_encode<'py>(py: Python<'py>, value: &Bound<'py, PyAny>) -> PyResult<
 }
 
 #[pyfunction]
-fn protobuf_decode<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+pub(crate) fn protobuf_decode<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let data = to_bytes(data)?;
     let envelope = protobuf::unwrap(&data).map_err(codec_error)?;
     let id = find_kind_type(envelope.api_version, envelope.kind)?;
@@ -392,24 +399,4 @@ impl PyQuantity {
     fn __repr__(&self) -> String {
         format!("Quantity('{}')", self.0.canonical())
     }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    let py = m.py();
-    m.add("CodecError", py.get_type::<CodecError>())?;
-    m.add("JsonError", py.get_type::<JsonError>())?;
-    m.add("YamlError", py.get_type::<YamlError>())?;
-    m.add("ProtobufError", py.get_type::<ProtobufError>())?;
-    m.add("QuantityError", py.get_type::<QuantityError>())?;
-    m.add_class::<PyQuantity>()?;
-    m.add_function(wrap_pyfunction!(json_loads, m)?)?;
-    m.add_function(wrap_pyfunction!(json_parse, m)?)?;
-    m.add_function(wrap_pyfunction!(json_dumps, m)?)?;
-    m.add_function(wrap_pyfunction!(yaml_load_all, m)?)?;
-    m.add_function(wrap_pyfunction!(yaml_parse_all, m)?)?;
-    m.add_class::<YamlNode>()?;
-    m.add_function(wrap_pyfunction!(yaml_nodes, m)?)?;
-    m.add_function(wrap_pyfunction!(yaml_dump, m)?)?;
-    m.add_function(wrap_pyfunction!(protobuf_encode, m)?)?;
-    m.add_function(wrap_pyfunction!(protobuf_decode, m)?)
 }

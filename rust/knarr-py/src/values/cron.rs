@@ -4,59 +4,27 @@ use knarr_kinds::cron::{Fields, Schedule};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-#[pyclass(frozen, module = "knarr._core")]
-struct CronSchedule {
+#[pyclass(frozen, get_all, module = "knarr._core")]
+#[derive(Default)]
+pub(crate) struct CronSchedule {
     every: u64,
-    fields: Fields,
+    minutes: u64,
+    hours: u64,
+    days: u64,
+    months: u64,
+    weekdays: u64,
+    both_days: bool,
 }
 
 #[pymethods]
 impl CronSchedule {
     #[new]
     fn new(text: &str) -> PyResult<Self> {
-        let none = Fields { minutes: 0, hours: 0, days: 0, months: 0, weekdays: 0, both_days: true };
-        match Schedule::parse(text).map_err(PyValueError::new_err)? {
-            Schedule::At(fields) => Ok(Self { every: 0, fields }),
-            Schedule::Every(every) => Ok(Self { every, fields: none }),
-        }
+        Ok(match Schedule::parse(text).map_err(PyValueError::new_err)? {
+            Schedule::At(Fields { minutes, hours, days, months, weekdays, both_days }) => {
+                Self { every: 0, minutes, hours, days, months, weekdays, both_days }
+            }
+            Schedule::Every(every) => Self { every, both_days: true, ..Self::default() },
+        })
     }
-
-    #[getter]
-    fn every(&self) -> u64 {
-        self.every
-    }
-
-    #[getter]
-    fn minutes(&self) -> u64 {
-        self.fields.minutes
-    }
-
-    #[getter]
-    fn hours(&self) -> u64 {
-        self.fields.hours
-    }
-
-    #[getter]
-    fn days(&self) -> u64 {
-        self.fields.days
-    }
-
-    #[getter]
-    fn months(&self) -> u64 {
-        self.fields.months
-    }
-
-    #[getter]
-    fn weekdays(&self) -> u64 {
-        self.fields.weekdays
-    }
-
-    #[getter]
-    fn both_days(&self) -> bool {
-        self.fields.both_days
-    }
-}
-
-pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
-    m.add_class::<CronSchedule>()
 }

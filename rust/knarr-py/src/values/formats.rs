@@ -11,7 +11,7 @@ use crate::errors::value_error;
 use crate::values::codec::{find_kind_type, from_python, to_python, types};
 
 #[pyfunction]
-fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<String>)>> {
+pub(crate) fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<String>)>> {
     let selector = LabelSelector::parse(text).map_err(value_error)?;
     let requirements = selector.requirements().iter().map(|requirement| {
         let operator = match requirement.operator {
@@ -30,24 +30,28 @@ fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<
 }
 
 #[pyfunction]
-fn selector_matches(text: &str, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
+pub(crate) fn selector_matches(text: &str, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
     let labels = from_python(labels)?;
     Ok(LabelSelector::parse(text).map_err(value_error)?.matches(&labels))
 }
 
 #[pyfunction]
-fn duration_seconds(text: &str) -> PyResult<f64> {
+pub(crate) fn duration_seconds(text: &str) -> PyResult<f64> {
     Ok(duration::parse(text).map_err(value_error)? as f64 / 1e9)
 }
 
 #[pyfunction]
-fn format_errors(format: &str, value: &str) -> PyResult<Vec<String>> {
+pub(crate) fn format_errors(format: &str, value: &str) -> PyResult<Vec<String>> {
     let check = formats::by_name(format).ok_or_else(|| PyKeyError::new_err(format.to_owned()))?;
     Ok(check(value))
 }
 
 #[pyfunction]
-fn apply_patch<'py>(object: &Bound<'py, PyAny>, patch: &Bound<'py, PyAny>, how: &str) -> PyResult<Bound<'py, PyAny>> {
+pub(crate) fn apply_patch<'py>(
+    object: &Bound<'py, PyAny>,
+    patch: &Bound<'py, PyAny>,
+    how: &str,
+) -> PyResult<Bound<'py, PyAny>> {
     let (document, changes) = (from_python(object)?, from_python(patch)?);
     let patched = match how {
         "json" => patch::json_patch(document, &changes),
@@ -62,7 +66,7 @@ fn apply_patch<'py>(object: &Bound<'py, PyAny>, patch: &Bound<'py, PyAny>, how: 
 }
 
 #[pyclass(frozen, module = "knarr._core")]
-struct JsonPath(jsonpath::JsonPath);
+pub(crate) struct JsonPath(jsonpath::JsonPath);
 
 #[pymethods]
 impl JsonPath {
@@ -84,16 +88,6 @@ impl JsonPath {
 }
 
 #[pyfunction]
-fn unquoted(text: &str) -> Option<String> {
+pub(crate) fn unquoted(text: &str) -> Option<String> {
     jsonpath::unquote(text)
-}
-
-pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<JsonPath>()?;
-    module.add_function(wrap_pyfunction!(unquoted, module)?)?;
-    module.add_function(wrap_pyfunction!(selector_requirements, module)?)?;
-    module.add_function(wrap_pyfunction!(selector_matches, module)?)?;
-    module.add_function(wrap_pyfunction!(duration_seconds, module)?)?;
-    module.add_function(wrap_pyfunction!(format_errors, module)?)?;
-    module.add_function(wrap_pyfunction!(apply_patch, module)?)
 }

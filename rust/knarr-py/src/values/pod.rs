@@ -10,7 +10,7 @@ use crate::values::codec::from_python;
 
 /// Placement(spec): the restrictions of a PodSpec on its nodes.
 #[pyclass(name = "Placement", module = "knarr._core", frozen)]
-struct PyPlacement(Placement);
+pub(crate) struct PyPlacement(Placement);
 
 #[pymethods]
 impl PyPlacement {
@@ -39,7 +39,7 @@ impl PyPlacement {
 
 /// The total resources of a pod: cpu in thousandths, everything else in units. which: requests or limits.
 #[pyfunction]
-fn pod_total<'py>(py: Python<'py>, spec: &Bound<'py, PyAny>, which: &str) -> PyResult<Bound<'py, PyDict>> {
+pub(crate) fn pod_total<'py>(py: Python<'py>, spec: &Bound<'py, PyAny>, which: &str) -> PyResult<Bound<'py, PyDict>> {
     let spec = from_python(spec)?;
     let total = match which {
         "requests" => resources::pod_requests(&spec, (0, 0)),
@@ -58,29 +58,21 @@ fn pod_total<'py>(py: Python<'py>, spec: &Bound<'py, PyAny>, which: &str) -> PyR
 
 /// Guaranteed, Burstable or BestEffort.
 #[pyfunction]
-fn qos_class(spec: &Bound<'_, PyAny>) -> PyResult<&'static str> {
+pub(crate) fn qos_class(spec: &Bound<'_, PyAny>) -> PyResult<&'static str> {
     Ok(knarr_pod::qos::class(&from_python(spec)?))
 }
 
 /// Whether a LabelSelector matches these labels; None matches nothing, and neither does an invalid one, which no server
 /// stores.
 #[pyfunction]
-fn selects(selector: &Bound<'_, PyAny>, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
+pub(crate) fn selects(selector: &Bound<'_, PyAny>, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
     let labels = from_python(labels)?;
     Ok(LabelSelector::from_value(&from_python(selector)?).is_ok_and(|selector| selector.matches(&labels)))
 }
 
 /// The host ports of a pod: (address, protocol, port); the address is "" for all addresses.
 #[pyfunction]
-fn host_ports(spec: &Bound<'_, PyAny>) -> PyResult<Vec<(String, String, i64)>> {
+pub(crate) fn host_ports(spec: &Bound<'_, PyAny>) -> PyResult<Vec<(String, String, i64)>> {
     let ports = knarr_pod::host_ports(&from_python(spec)?);
     Ok(ports.into_iter().map(|port| (port.address.to_string(), port.protocol.to_string(), port.port)).collect())
-}
-
-pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    module.add_class::<PyPlacement>()?;
-    module.add_function(wrap_pyfunction!(pod_total, module)?)?;
-    module.add_function(wrap_pyfunction!(qos_class, module)?)?;
-    module.add_function(wrap_pyfunction!(selects, module)?)?;
-    module.add_function(wrap_pyfunction!(host_ports, module)?)
 }

@@ -29,8 +29,8 @@ impl PendingWake {
     fn wake(self) {
         let waker = match self {
             Self::Change(waker) => Some(waker),
-            Self::Bookmark(resource, place) => {
-                resource.state.lock().classes.slot(place).and_then(|slot| slot.waker.take())
+            Self::Bookmark(resource, watcher) => {
+                resource.state.lock().classes.slot(watcher).and_then(|slot| slot.waker.take())
             }
         };
         waker.into_iter().for_each(Waker::wake);
@@ -43,25 +43,25 @@ pub(crate) struct WakeQueue(Mutex<Queue>);
 
 #[derive(Default)]
 struct Queue {
-    sleepers: VecDeque<PendingWake>,
+    pending: VecDeque<PendingWake>,
     /// The task that wakes the watchers. Without it, they are woken at once.
     pacer: Option<Waker>,
 }
 
 impl WakeQueue {
     /// Wakes up to `WAKE_BATCH` watchers immediately, and queues larger sets for [`Self::pace`].
-    pub fn add(&self, sleepers: impl ExactSizeIterator<Item = PendingWake>) {
-        if sleepers.len() > WAKE_BATCH {
+    pub fn add(&self, pending: impl ExactSizeIterator<Item = PendingWake>) {
+        if pending.len() > WAKE_BATCH {
             let mut queue = self.0.lock();
             if let Some(pacer) = &queue.pacer {
-                let idle = queue.sleepers.is_empty().then(|| pacer.clone());
-                queue.sleepers.extend(sleepers);
+                let idle = queue.pending.is_empty().then(|| pacer.clone());
+                queue.pending.extend(pending);
                 drop(queue);
                 idle.into_iter().for_each(Waker::wake);
                 return;
             }
         }
-        sleepers.for_each(PendingWake::wake);
+        pending.for_each(PendingWake::wake);
     }
 
     /// Wakes one batch per poll, until dropped. Only one such future may run at a time.
@@ -73,11 +73,11 @@ impl WakeQueue {
     fn wake_batch(&self, cx: &Context<'_>) -> Poll<()> {
         let mut queue = self.0.lock();
         queue.pacer = Some(cx.waker().clone());
-        let count = queue.sleepers.len().min(WAKE_BATCH);
-        let portion: Vec<_> = queue.sleepers.drain(..count).collect();
-        let more = !queue.sleepers.is_empty();
+        let count = queue.pending.len().min(WAKE_BATCH);
+        let batch: Vec<_> = queue.pending.drain(..count).collect();
+        let more = !queue.pending.is_empty();
         drop(queue);
-        portion.into_iter().for_each(PendingWake::wake);
+        batch.into_iter().for_each(PendingWake::wake);
         if more {
             // The executor runs this task again after those that are ready now.
             cx.waker().wake_by_ref();
@@ -92,7 +92,7 @@ struct PacerGuard<'a>(&'a WakeQueue);
 impl Drop for PacerGuard<'_> {
     fn drop(&mut self) {
         let queue = std::mem::take(&mut *self.0.0.lock());
-        queue.sleepers.into_iter().for_each(PendingWake::wake);
+        queue.pending.into_iter().for_each(PendingWake::wake);
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     }
 
     impl Count {
-        fn sleepers(self: &Arc<Self>, count: usize) -> impl ExactSizeIterator<Item = PendingWake> {
+        fn pending(self: &Arc<Self>, count: usize) -> impl ExactSizeIterator<Item = PendingWake> {
             (0..count).map(|_| PendingWake::Change(Waker::from(Arc::clone(self))))
         }
 
@@ -126,25 +126,25 @@ mod tests {
     #[test]
     fn many_are_woken_in_portions_and_few_at_once() {
         let (wakes, woken, polls) = (WakeQueue::default(), Arc::new(Count::default()), Arc::new(Count::default()));
-        wakes.add(woken.sleepers(WAKE_BATCH * 3));
+        wakes.add(woken.pending(WAKE_BATCH * 3));
         assert_eq!(woken.take(), WAKE_BATCH * 3, "nobody paces");
 
         let waker = Waker::from(Arc::clone(&polls));
         let mut cx = Context::from_waker(&waker);
         let mut pace = Box::pin(wakes.pace());
         assert!(pace.as_mut().poll(&mut cx).is_pending());
-        wakes.add(woken.sleepers(WAKE_BATCH * 2 + 1));
-        wakes.add(woken.sleepers(WAKE_BATCH));
+        wakes.add(woken.pending(WAKE_BATCH * 2 + 1));
+        wakes.add(woken.pending(WAKE_BATCH));
         assert_eq!((woken.take(), polls.take()), (WAKE_BATCH, 1), "only the few");
         for (count, again) in [(WAKE_BATCH, 1), (WAKE_BATCH, 1), (1, 0)] {
             assert!(pace.as_mut().poll(&mut cx).is_pending());
             assert_eq!((woken.take(), polls.take()), (count, again));
         }
 
-        wakes.add(woken.sleepers(WAKE_BATCH * 2));
+        wakes.add(woken.pending(WAKE_BATCH * 2));
         drop(pace);
         assert_eq!(woken.take(), WAKE_BATCH * 2, "nobody is forgotten");
-        wakes.add(woken.sleepers(WAKE_BATCH * 2));
+        wakes.add(woken.pending(WAKE_BATCH * 2));
         assert_eq!(woken.take(), WAKE_BATCH * 2);
         assert!(pin!(wakes.pace()).poll(&mut cx).is_pending(), "another may begin");
     }

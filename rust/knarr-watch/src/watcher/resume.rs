@@ -25,7 +25,7 @@ impl Watcher {
         let resource = Arc::clone(&self.resource);
         // Try only the ring at first. The store's history is read without the lock, because that may take long.
         let mut history: Option<Events> = None;
-        let mut recalled = false;
+        let mut history_loaded = false;
         let mut reached = self.last;
         loop {
             let mut state = resource.state.lock();
@@ -60,7 +60,7 @@ impl Watcher {
                 return Ok(());
             }
             drop(state);
-            if history.is_none() && !std::mem::replace(&mut recalled, true) {
+            if history.is_none() && !std::mem::replace(&mut history_loaded, true) {
                 resource.load_history(&self.shared, from);
                 continue;
             }
@@ -116,7 +116,7 @@ impl Watcher {
         let read = || {
             let events =
                 store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
-                    let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
+                    let entry = Entry::new(change, 0);
                     let kind =
                         DecodedChange::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
                     Some((Arc::new(entry), kind))

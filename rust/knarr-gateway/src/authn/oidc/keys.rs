@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use knarr_value::{Value, json};
 use rustls::ClientConfig;
@@ -141,7 +141,7 @@ impl Shared {
                 }
             });
             sleep(FETCH_INTERVAL_MIN).await;
-            let _ = timeout(interval, self.requested.notified()).await; // either is a reason to fetch
+            let _ = timeout(interval, self.requested.notified()).await; // Fetch again on timeout or on request.
         }
     }
 }
@@ -202,7 +202,7 @@ impl Source {
         let path = Some(url.escaped_path()).filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
         let target = url.query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
         let request = Request::get(target).header(HOST, &url.host).header(USER_AGENT, "knarr");
-        let request = request.header(ACCEPT, "application/json, */*").body(Empty::<Bytes>::new());
+        let request = request.header(ACCEPT, "application/json, */*").body(outbound::full_body(Bytes::new()));
         let request = request.map_err(|error| error.to_string())?;
         let mut sender = outbound::connect(&address, &address.host, self.tls.clone()).await?;
         let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
