@@ -66,23 +66,16 @@ pub struct Inputs<'a> {
 
 #[derive(Debug)]
 enum VariableState<'a> {
-    Unread,
+    Unevaluated,
     /// The variable is being computed, so reading it now would be a cycle.
     InProgress,
-    Known(Result<Val<'a>>),
+    Evaluated(Result<Val<'a>>),
 }
 
 /// The cost budget is used up, so no further expression is evaluated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("validation failed due to running out of cost budget, no further validation rules will be run")]
 pub struct BudgetExhausted;
-
-impl std::fmt::Display for BudgetExhausted {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("validation failed due to running out of cost budget, no further validation rules will be run")
-    }
-}
-
-impl std::error::Error for BudgetExhausted {}
 
 pub struct Activation<'a, 'q> {
     given: Vec<Val<'a>>,
@@ -102,7 +95,7 @@ impl<'a, 'q> Activation<'a, 'q> {
         budget: u64,
         authorize: &'q dyn Fn(&Access, &str) -> Decision,
     ) -> Self {
-        let authority = |authority| Val::library(LibraryValue::Authority(authority));
+        let authz_value = |authz_value| Val::library(LibraryValue::Authz(authz_value));
         let (authorizer, resource) = match &given.resource {
             Some(resource) => (AuthzValue::Authorizer(Access::default()), AuthzValue::Resource(resource.clone())),
             None => (AuthzValue::Missing("authorizer"), AuthzValue::Missing("authorizer.requestResource")),
@@ -110,11 +103,11 @@ impl<'a, 'q> Activation<'a, 'q> {
         // The values must be in the order of `admission::VARIABLES`.
         let objects = [given.object, given.old_object, given.request, given.namespace_object, given.params];
         let mut values: Vec<Val<'a>> = objects.into_iter().map(Val::from_untyped_json).collect();
-        values.extend([authority(authorizer), authority(resource), Val::Variables]);
+        values.extend([authz_value(authorizer), authz_value(resource), Val::Variables]);
         Self {
             given: values,
             variables,
-            values: RefCell::new(variables.0.iter().map(|_| VariableState::Unread).collect()),
+            values: RefCell::new(variables.0.iter().map(|_| VariableState::Unevaluated).collect()),
             variables_cost: Cell::new(0),
             depth: Cell::new(0),
             budget,
@@ -149,7 +142,7 @@ impl<'a, 'q> Activation<'a, 'q> {
     }
 
     fn is_unevaluated(&self, at: usize) -> bool {
-        matches!(self.values.borrow().get(at), Some(VariableState::Unread))
+        matches!(self.values.borrow().get(at), Some(VariableState::Unevaluated))
     }
 
     /// Returns a variable and the variables that it depends on, in declaration order.
@@ -174,7 +167,7 @@ impl<'a, 'q> Activation<'a, 'q> {
         }
         set(VariableState::InProgress);
         let (name, compiled) = &self.variables.0[at];
-        set(VariableState::Known(self.evaluate_variable(name, compiled)));
+        set(VariableState::Evaluated(self.evaluate_variable(name, compiled)));
     }
 
     fn evaluate_variable(&self, name: &str, compiled: &'a CompiledExpression) -> Result<Val<'a>> {
@@ -200,8 +193,8 @@ impl<'a> Host<'a> for Activation<'a, '_> {
             self.depth.set(self.depth.get() - 1);
         }
         match self.values.borrow().get(at)? {
-            VariableState::Known(value) => Some(value.clone()),
-            VariableState::Unread | VariableState::InProgress => None,
+            VariableState::Evaluated(value) => Some(value.clone()),
+            VariableState::Unevaluated | VariableState::InProgress => None,
         }
     }
 

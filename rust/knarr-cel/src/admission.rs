@@ -27,23 +27,22 @@ fn object_type(name: &'static str, fields: &[(&str, Type)]) -> Type {
 
 /// The type of `request`: an AdmissionRequest without the objects, which are separate variables.
 static REQUEST: LazyLock<Type> = LazyLock::new(|| {
-    let text = Type::Str;
     let kind = object_type(
         "kubernetes.GroupVersionKind",
-        &[("group", text.clone()), ("version", text.clone()), ("kind", text.clone())],
+        &[("group", Type::Str), ("version", Type::Str), ("kind", Type::Str)],
     );
     let resource = object_type(
         "kubernetes.GroupVersionResource",
-        &[("group", text.clone()), ("version", text.clone()), ("resource", text.clone())],
+        &[("group", Type::Str), ("version", Type::Str), ("resource", Type::Str)],
     );
-    let texts = Type::list(text.clone());
+    let texts = Type::list(Type::Str);
     let user = object_type(
         "kubernetes.UserInfo",
         &[
-            ("username", text.clone()),
-            ("uid", text.clone()),
+            ("username", Type::Str),
+            ("uid", Type::Str),
             ("groups", texts.clone()),
-            ("extra", Type::map(text.clone(), texts)),
+            ("extra", Type::map(Type::Str, texts)),
         ],
     );
     object_type(
@@ -51,13 +50,13 @@ static REQUEST: LazyLock<Type> = LazyLock::new(|| {
         &[
             ("kind", kind.clone()),
             ("resource", resource.clone()),
-            ("subResource", text.clone()),
+            ("subResource", Type::Str),
             ("requestKind", kind),
             ("requestResource", resource),
-            ("requestSubResource", text.clone()),
-            ("name", text.clone()),
-            ("namespace", text.clone()),
-            ("operation", text),
+            ("requestSubResource", Type::Str),
+            ("name", Type::Str),
+            ("namespace", Type::Str),
+            ("operation", Type::Str),
             ("userInfo", user),
             ("dryRun", Type::Bool),
             ("options", Type::Dyn),
@@ -66,36 +65,36 @@ static REQUEST: LazyLock<Type> = LazyLock::new(|| {
 });
 
 static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
-    let text = Type::Str;
-    let (texts, labels) = (Type::list(text.clone()), Type::map(text.clone(), text.clone()));
+    let (texts, labels) = (Type::list(Type::Str), Type::map(Type::Str, Type::Str));
     let metadata = object_type(
         "kubernetes.NamespaceMetadata",
         &[
-            ("name", text.clone()),
-            ("generateName", text.clone()),
-            ("namespace", text.clone()),
+            ("name", Type::Str),
+            ("generateName", Type::Str),
+            ("namespace", Type::Str),
             ("labels", labels.clone()),
             ("annotations", labels),
-            ("UID", text.clone()),
+            ("UID", Type::Str),
             ("creationTimestamp", Type::Timestamp),
             ("deletionGracePeriodSeconds", Type::Int),
             ("deletionTimestamp", Type::Timestamp),
             ("generation", Type::Int),
-            ("resourceVersion", text.clone()),
+            ("resourceVersion", Type::Str),
             ("finalizers", texts.clone()),
         ],
     );
     let condition = object_type(
         "kubernetes.NamespaceCondition",
         &[
-            ("status", text.clone()),
-            ("type", text.clone()),
+            ("status", Type::Str),
+            ("type", Type::Str),
             ("lastTransitionTime", Type::Timestamp),
-            ("message", text.clone()),
-            ("reason", text.clone()),
+            ("message", Type::Str),
+            ("reason", Type::Str),
         ],
     );
-    let status = object_type("kubernetes.NamespaceStatus", &[("conditions", Type::list(condition)), ("phase", text)]);
+    let status =
+        object_type("kubernetes.NamespaceStatus", &[("conditions", Type::list(condition)), ("phase", Type::Str)]);
     let spec = object_type("kubernetes.NamespaceSpec", &[("finalizers", texts)]);
     object_type("kubernetes.Namespace", &[("metadata", metadata), ("spec", spec), ("status", status)])
 });
@@ -158,8 +157,8 @@ impl Environment {
     pub fn compile(&self, source: &str, wanted: &[Type]) -> Result<Expression, Error> {
         let mut declared = self.declared.clone();
         declared.extend(self.variables_type.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
-        let places = VARIABLES.iter().map(|name| Str::from(*name)).collect();
-        let expression = Expression::build(source, &declared, places, &Decl::unknown())?;
+        let slot_names = VARIABLES.iter().map(|name| Str::from(*name)).collect();
+        let expression = Expression::build(source, &declared, slot_names, &Decl::unknown())?;
         let result = expression.result_type();
         if wanted.is_empty() || wanted.iter().any(|t| t.equals(result, false)) {
             return Ok(expression);

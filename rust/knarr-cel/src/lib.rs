@@ -19,7 +19,6 @@ mod runtime;
 pub mod schema;
 mod syntax;
 
-use std::fmt;
 use std::sync::Arc;
 
 use knarr_value::Str;
@@ -55,27 +54,18 @@ pub struct Expression {
 }
 
 /// Why an expression cannot be compiled.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// All syntax and type errors, with their positions.
+    #[error("compilation failed: {0}")]
     Source(String),
     /// A constant part cannot be computed.
+    #[error("program instantiation failed: {0}")]
     Constant(String),
     /// The result does not have the required type.
+    #[error("{0}")]
     Result(String),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Source(issues) => write!(f, "compilation failed: {issues}"),
-            Error::Constant(why) => write!(f, "program instantiation failed: {why}"),
-            Error::Result(why) => f.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// The result and cost of an evaluation. The cost may exceed the limit by its last step.
 #[derive(Debug)]
@@ -100,13 +90,8 @@ impl Expression {
         Self::build(source, &typed, names, decl)
     }
 
-    /// Parses, checks and plans. `places` has the variable names in slot order, `decl` the estimate's size limits.
-    fn build(
-        source: &str,
-        declared: &[(Str, Type)],
-        places: Vec<Str>,
-        decl: &Decl,
-    ) -> std::result::Result<Self, Error> {
+    /// Parses, checks and plans. `slots` has the variable names in slot order, `decl` the estimate's size limits.
+    fn build(source: &str, declared: &[(Str, Type)], slots: Vec<Str>, decl: &Decl) -> std::result::Result<Self, Error> {
         let mut issues = Vec::new();
         let failed = |issues: &[issues::Issue]| Error::Source(issues::render(source, issues));
         let Some((mut ast, root)) = parser::parse(source, &mut issues) else { return Err(failed(&issues)) };
@@ -119,9 +104,9 @@ impl Expression {
         }
         let estimate = estimate::estimate(&ast, root, &checked, decl);
         Ok(Self {
-            used: places.iter().map(|name| ast.has_identifier(name)).collect(),
+            used: slots.iter().map(|name| ast.has_identifier(name)).collect(),
             selected_variables: ast.selected_fields_of("variables"),
-            root: plan::plan(&ast, root, &checked, places).map_err(Error::Constant)?,
+            root: plan::plan(&ast, root, &checked, slots).map_err(Error::Constant)?,
             result: checked.type_of(root).clone(),
             cost_max: estimate.max,
         })

@@ -17,21 +17,21 @@ pub fn is_unambiguous_ip(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok_and(|address| address == address.to_canonical())
 }
 
-pub fn warn_about_ip(text: &str, path: &Path<'_>, lines: &mut Vec<FieldError>) {
+pub fn warn_about_ip(text: &str, path: &Path<'_>, warnings: &mut Vec<FieldError>) {
     let canonical = formats::parse_ip_sloppy(text).map(formats::canonical_ip);
     let Some(canonical) = canonical.filter(|canonical| canonical != text) else { return };
-    let words = match is_unambiguous_ip(text) {
+    let message = match is_unambiguous_ip(text) {
         true => format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})"),
         false => format!("non-standard IP address {text:?} {DEPRECATION_NOTICE}: use {canonical:?}"),
     };
-    lines.push(FieldError::invalid(path.text(), Value::Null, words));
+    warnings.push(FieldError::invalid(path.text(), Value::Null, message));
 }
 
-pub fn warn_about_ip_field(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    warn_about_ip(scope.value.as_str().unwrap_or(""), scope.path, lines);
+pub fn warn_about_ip_field(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    warn_about_ip(scope.value.as_str().unwrap_or(""), scope.path, warnings);
 }
 
-fn warn_about_cidr(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_cidr(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let Some((given, length)) = text.split_once('/') else { return };
     let (Some(address), Ok(prefix)) = (formats::parse_ip_sloppy(given), length.parse::<u32>()) else { return };
@@ -40,15 +40,15 @@ fn warn_about_cidr(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
         IpAddr::V6(v6) => (Ipv6Addr::from(u128::from(v6) & !u128::MAX.checked_shr(prefix).unwrap_or(0)).into(), 128),
     };
     let network = format!("{first}/{prefix}");
-    let mut say = |words: String| lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
+    let mut warn = |message: String| warnings.push(FieldError::invalid(scope.path.text(), Value::Null, message));
     if first != address {
-        say(format!(
+        warn(format!(
             "CIDR value {text:?} is ambiguous in this context (should be {network:?} or \"{address}/{bits}\"?)"
         ));
     }
     if !is_unambiguous_ip(given) || length != prefix.to_string() {
-        say(format!("non-standard CIDR value {text:?} {DEPRECATION_NOTICE}: use {network:?}"));
+        warn(format!("non-standard CIDR value {text:?} {DEPRECATION_NOTICE}: use {network:?}"));
     } else if first == address && network != text {
-        say(format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"));
+        warn(format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"));
     }
 }

@@ -14,11 +14,11 @@ use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::selector::Selector;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::{FieldError, Natives, formats, metadata};
+use knarr_schema::{FieldError, Natives, check_format, formats, metadata};
 use knarr_value::Value;
 
 use crate::match_conditions::{to_field_error, validate_expression, validate_match_conditions};
-use crate::{go_struct, list, text};
+use crate::{check_enum, go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -51,22 +51,22 @@ fn validate_param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     } else if version.contains('/') {
         errors.push(FieldError::invalid(path, api_version, format!("unexpected GroupVersion string: {api_version}")));
     } else {
-        let wrong = formats::validate_dns1123_subdomain(group);
-        if !group.is_empty() && !wrong.is_empty() {
-            errors.push(FieldError::invalid(path.as_str(), group, wrong.join(",")));
+        let messages = formats::validate_dns1123_subdomain(group);
+        if !group.is_empty() && !messages.is_empty() {
+            errors.push(FieldError::invalid(path.as_str(), group, messages.join(",")));
         }
-        let wrong = formats::validate_dns1035_label(version);
+        let messages = formats::validate_dns1035_label(version);
         if version.is_empty() {
             errors.push(FieldError::invalid(path, api_version, "version must be specified"));
-        } else if !wrong.is_empty() {
-            errors.push(FieldError::invalid(path, version, wrong.join(",")));
+        } else if !messages.is_empty() {
+            errors.push(FieldError::invalid(path, version, messages.join(",")));
         }
     }
-    let wrong = formats::validate_dns1035_label(&kind.to_lowercase());
+    let messages = formats::validate_dns1035_label(&kind.to_lowercase());
     if kind.is_empty() {
         errors.push(FieldError::required(scope.path.child("kind"), ""));
-    } else if !wrong.is_empty() {
-        let detail = format!("may have mixed case, but should otherwise match: {}", wrong.join(","));
+    } else if !messages.is_empty() {
+        let detail = format!("may have mixed case, but should otherwise match: {}", messages.join(","));
         errors.push(FieldError::invalid(scope.path.child("kind"), kind, detail));
     }
 }
@@ -81,16 +81,12 @@ fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.map(|old| field_or_null(old, "spec"));
     let unchanged =
         |name: &str| old.is_some_and(|old| semantic_eq(field_or_null(old, name), field_or_null(spec, name)));
-    let plain = Environment::new(!field_or_null(spec, "paramKind").is_null());
+    let mut environment = Environment::new(!field_or_null(spec, "paramKind").is_null());
     if !(unchanged("paramKind") && unchanged("matchConditions")) {
-        validate_match_conditions(
-            field_or_null(spec, "matchConditions"),
-            &plain,
-            &path.field("matchConditions"),
-            errors,
-        );
+        let conditions = field_or_null(spec, "matchConditions");
+        validate_match_conditions(conditions, &environment, &path.field("matchConditions"), errors);
     }
-    let (mut environment, mut variables) = (plain, Variables::default());
+    let mut variables = Variables::default();
     let declared = list(spec, "variables");
     if !declared.is_empty() {
         environment = environment.with_variables();
@@ -182,10 +178,8 @@ fn validate_audit_annotation(
     if policy.is_empty() {
         errors.push(FieldError::invalid(path.child("key"), key, "requires metadata.name be non-empty"));
     } else {
-        let whole = format!("{policy}/{key}");
-        for why in formats::validate_qualified_name(&whole) {
-            errors.push(FieldError::invalid(path.child("key"), whole.as_str(), why));
-        }
+        let prefixed_key = format!("{policy}/{key}");
+        check_format(formats::validate_qualified_name, &prefixed_key, &path.field("key"), errors);
     }
     let (here, trimmed) = (path.child("valueExpression"), source.trim());
     if trimmed.is_empty() {
@@ -202,9 +196,7 @@ fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.text("name"), scope.path);
     let selected = !scope.get("selector").is_null();
     let exclusive = "name and selector are mutually exclusive";
-    for why in formats::validate_path_segment(name) {
-        errors.push(FieldError::invalid(path.child("name"), name, why));
-    }
+    check_format(formats::validate_path_segment, name, &path.field("name"), errors);
     if !name.is_empty() && selected {
         errors.push(FieldError::forbidden(path.child("name"), exclusive));
     }
@@ -218,20 +210,14 @@ fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     } else if name.is_empty() {
         errors.push(FieldError::required(path.text(), "one of name or selector must be specified"));
     }
-    match scope.text("parameterNotFoundAction") {
-        "" => errors.push(FieldError::required(path.child("parameterNotFoundAction"), "")),
-        "Allow" | "Deny" => {}
-        other => {
-            let place = path.child("parameterNotFoundAction");
-            errors.push(FieldError::not_supported(place, other, &["Deny", "Allow"]));
-        }
-    }
+    let action = scope.text("parameterNotFoundAction");
+    check_enum(action, &["Deny", "Allow"], &path.field("parameterNotFoundAction"), errors);
 }
 
 /// Validates a binding's `spec.validationActions`.
 fn validate_actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
-    for (index, action) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
+    for (index, action) in scope.value.items().iter().enumerate() {
         let (action, place) = (action.as_str().unwrap_or(""), scope.path.index(index).text());
         if !ACTIONS.contains(&action) {
             errors.push(FieldError::not_supported(place.as_str(), action, &ACTIONS));
@@ -286,7 +272,7 @@ fn format_selector(selector: &Value) -> String {
     let labels = selector.get("matchLabels").and_then(Value::as_map).into_iter().flatten();
     let mut labels: Vec<String> =
         labels.map(|(key, value)| format!("{key}: {},", value.as_str().unwrap_or(""))).collect();
-    labels.sort_unstable();
+    labels.sort();
     let terms = list(selector, "matchExpressions").iter().map(|term| {
         let values: Vec<&str> = list(term, "values").iter().filter_map(Value::as_str).collect();
         let (key, operator, values) = (text(term, "key"), text(term, "operator"), values.join(" "));

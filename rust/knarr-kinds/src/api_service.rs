@@ -60,7 +60,7 @@ fn service_cell(row: &Row<'_>) -> Value {
 }
 
 fn available_cell(row: &Row<'_>) -> Value {
-    let conditions = row.object.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
+    let conditions = row.object.list_at(&["status", "conditions"]);
     let available = conditions.iter().find(|condition| text(condition, "type") == "Available");
     match available.map_or(("Unknown", ""), |condition| (text(condition, "status"), text(condition, "reason"))) {
         (status @ "True", _) | (status, "") => status.into(),

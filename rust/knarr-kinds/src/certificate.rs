@@ -42,22 +42,14 @@ fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// `Approved,Issued`: the decision, then the result.
+/// Shows the approval state and the outcome, such as `Approved,Issued`.
 fn condition_cell(row: &Row<'_>) -> Value {
-    let conditions = row.object.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or(&[]);
+    let conditions = row.object.list_at(&["status", "conditions"]);
     let has = |kind: &str| conditions.iter().any(|condition| condition.str_at(&["type"]) == kind);
-    let mut shown = match (has("Denied"), has("Approved")) {
-        (true, _) => "Denied",
-        (_, true) => "Approved",
-        _ => "Pending",
-    }
-    .to_owned();
-    for (so, word) in
-        [(has("Failed"), ",Failed"), (!row.object.str_at(&["status", "certificate"]).is_empty(), ",Issued")]
-    {
-        shown.push_str(if so { word } else { "" });
-    }
-    shown.into()
+    let decision = ["Denied", "Approved"].into_iter().find(|kind| has(kind)).unwrap_or("Pending");
+    let failed = if has("Failed") { ",Failed" } else { "" };
+    let issued = if row.object.str_at(&["status", "certificate"]).is_empty() { "" } else { ",Issued" };
+    format!("{decision}{failed}{issued}").into()
 }
 
 fn duration_cell(row: &Row<'_>) -> Value {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Quantity, Value};
 
 pub const NATIVES: Natives = Natives {
@@ -29,7 +29,7 @@ const RESIZE_STATES: [&str; 5] = [
 
 /// Validates access modes. Errors are reported on the list, not on its items.
 fn validate_access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let modes: Vec<&str> = scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
+    let modes: Vec<&str> = scope.value.items().iter().filter_map(Value::as_str).collect();
     for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
         errors.push(FieldError::not_supported(scope.path.text(), *mode, &MODES));
     }
@@ -65,23 +65,23 @@ fn warn_about_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Warns about fractional byte values in a claim's spec.
-pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    warn_about_fractions(scope.value, scope.path, lines);
+pub fn collect_warnings(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    warn_about_fractions(scope.value, scope.path, warnings);
 }
 
-pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<FieldError>) {
+pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, warnings: &mut Vec<FieldError>) {
     let resources = path.field("resources");
     for list in ["requests", "limits"] {
         if let Some(amount) = storage_quantity(spec, list).filter(|amount| !amount.is_integer()) {
             let detail = format!("fractional byte value {:?} is invalid, must be an integer", amount.canonical());
-            lines.push(FieldError::invalid(resources.field(list).key("storage").text(), Value::Null, detail));
+            warnings.push(FieldError::invalid(resources.field(list).key("storage").text(), Value::Null, detail));
         }
     }
 }
 
 /// Validates the quantities and resize states in a claim's status.
 pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
+    let entries = |field: &str| scope.get(field).entries();
     for (name, amount) in entries("capacity") {
         validate_not_negative(amount, &scope.path.field("capacity").key(name), errors);
     }
@@ -103,9 +103,7 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks that the name is `storage` or a driver's own resource, and returns whether it is valid.
 fn validate_resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
-    errors.extend(
-        formats::validate_qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)),
-    );
+    check_format(formats::validate_qualified_name, name, path, errors);
     if errors.len() == before && name != "storage" && (!name.contains('/') || name.contains("kubernetes.io/")) {
         errors.push(FieldError::not_supported(path.text(), name, &["storage"]));
     }

@@ -31,13 +31,13 @@ fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let secret = scope.value.get("type").is_some();
     let mut total = 0;
     for (field, encoded) in [("data", secret), ("binaryData", true)] {
-        for (_, value) in scope.get(field).as_map().into_iter().flat_map(|map| map.iter()) {
+        for (_, value) in scope.get(field).entries() {
             let text = value.as_str().unwrap_or("");
             total += if encoded { base64_len(text) } else { text.len() };
         }
     }
     if !secret {
-        for (key, _) in scope.get("binaryData").as_map().into_iter().flat_map(|map| map.iter()) {
+        for (key, _) in scope.get("binaryData").entries() {
             if scope.get("data").get(key).is_some() {
                 let path = scope.path.field("data");
                 let detail = "duplicate of key present in binaryData";

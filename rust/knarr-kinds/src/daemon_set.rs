@@ -6,7 +6,6 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::Value;
 
-use crate::sort_map_keys;
 use crate::workload::{int_or_percent_value, validate_percent_bounds};
 
 pub const NATIVES: Natives = Natives {
@@ -48,6 +47,6 @@ fn update_template_generation(set: &mut Value, old: Option<&Value>) {
     };
     set.set_path(&["metadata", "annotations", GENERATION], generation.to_string());
     if let Some(annotations) = set.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) {
-        sort_map_keys(annotations);
+        annotations.sort_keys();
     }
 }

@@ -7,11 +7,11 @@ use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::rules::scope::Frame;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::{FieldError, Natives, formats, metadata};
+use knarr_schema::{FieldError, Natives, check_format, formats, metadata};
 use knarr_value::{Value, json};
 use serde::Deserialize;
 
-use crate::{go_struct, list, text};
+use crate::{go_struct, list, list_at_mut, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -36,46 +36,34 @@ const VALUE_MAX: usize = 64;
 /// Drops fields whose features are off in Kubernetes 1.34, wherever they are.
 fn drop_disabled_fields(object: &mut Value, _: Option<&Value>) {
     for device in list_at_mut(object, &["spec", "devices"]) {
-        for field in ["taints", "consumesCounters", "nodeName", "nodeSelector", "allNodes", "allowMultipleAllocations"]
-        {
-            remove_field(device, field);
-        }
-        for field in ["bindingConditions", "bindingFailureConditions", "bindsToNode"] {
-            remove_field(device, field);
-        }
-        for (_, capacity) in
-            device.get_mut("capacity").and_then(Value::as_map_mut).into_iter().flat_map(|m| m.iter_mut())
-        {
-            remove_field(capacity, "requestPolicy");
+        remove_fields(device, &["taints", "consumesCounters", "nodeName", "nodeSelector", "allNodes"]);
+        remove_fields(
+            device,
+            &["allowMultipleAllocations", "bindingConditions", "bindingFailureConditions", "bindsToNode"],
+        );
+        if let Some(Value::Map(capacities)) = device.get_mut("capacity") {
+            capacities.values_mut().for_each(|capacity| remove_fields(capacity, &["requestPolicy"]));
         }
     }
     for requests in [&["spec", "devices", "requests"][..], &["spec", "spec", "devices", "requests"]] {
         for request in list_at_mut(object, requests) {
-            if let Some(exactly) = request.get_mut("exactly") {
-                remove_field(exactly, "capacity");
-            }
-            list_at_mut(request, &["firstAvailable"]).iter_mut().for_each(|one| remove_field(one, "capacity"));
+            request.remove_path(&["exactly", "capacity"]);
+            list_at_mut(request, &["firstAvailable"]).iter_mut().for_each(|one| remove_fields(one, &["capacity"]));
         }
     }
     for result in list_at_mut(object, &["status", "allocation", "devices", "results"]) {
-        for field in ["shareID", "consumedCapacity", "bindingConditions", "bindingFailureConditions"] {
-            remove_field(result, field);
-        }
+        remove_fields(result, &["shareID", "consumedCapacity", "bindingConditions", "bindingFailureConditions"]);
     }
-    list_at_mut(object, &["status", "devices"]).iter_mut().for_each(|device| remove_field(device, "shareID"));
+    list_at_mut(object, &["status", "devices"]).iter_mut().for_each(|device| remove_fields(device, &["shareID"]));
     object.remove_path(&["status", "allocation", "allocationTimestamp"]);
     for field in ["extendedResourceName", "sharedCounters", "perDeviceNodeSelection"] {
         object.remove_path(&["spec", field]);
     }
 }
 
-fn list_at_mut<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
-    value.path_mut(path).and_then(Value::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
-}
-
-fn remove_field(value: &mut Value, field: &str) {
+fn remove_fields(value: &mut Value, fields: &[&str]) {
     if let Some(map) = value.as_map_mut() {
-        map.remove(field);
+        map.retain(|name, _| !fields.contains(&name));
     }
 }
 
@@ -101,8 +89,7 @@ fn validate_request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return errors.push(FieldError::invalid(path, name, detail));
     }
     for part in &parts {
-        let messages = formats::validate_dns1123_label(part);
-        errors.extend(messages.into_iter().map(|message| FieldError::invalid(path.clone(), *part, message)));
+        check_format(formats::validate_dns1123_label, part, scope.path, errors);
     }
     let known = find_request(scope, parts[0]).is_some_and(|request| {
         let has = |part| list(request, "firstAvailable").iter().any(|one| text(one, "name") == part);
@@ -150,8 +137,7 @@ fn validate_attribute_name(given: &AttributeNameOptions, scope: &Scope<'_>, erro
     if id.len() > ID_MAX {
         errors.push(FieldError::too_long(path(), ID_MAX));
     }
-    errors
-        .extend(formats::validate_c_identifier(id).into_iter().map(|message| FieldError::invalid(path(), id, message)));
+    check_format(formats::validate_c_identifier, id, scope.path, errors);
 }
 
 /// Checks that a pool name consists of DNS subdomains separated by slashes.
@@ -164,8 +150,7 @@ fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::too_long(path(), 253));
     }
     for part in name.split('/') {
-        let messages = formats::validate_dns1123_subdomain(part);
-        errors.extend(messages.into_iter().map(|message| FieldError::invalid(path(), part, message)));
+        check_format(formats::validate_dns1123_subdomain, part, scope.path, errors);
     }
 }
 
@@ -184,22 +169,20 @@ fn validate_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks the attributes of a device: each has exactly one value.
 fn validate_attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for (name, attribute) in scope.value.as_map().into_iter().flatten() {
+    for (name, attribute) in scope.value.entries() {
         let path = scope.path.key(name);
         let set = ["bool", "int", "string", "version"].into_iter().filter(|kind| attribute.get(kind).is_some());
         match set.count() {
             0 => errors.push(FieldError::required(path.text(), "exactly one value must be specified")),
             1 => {}
             _ => {
-                let shown = go_struct(
-                    attribute,
-                    &[
-                        ("IntValue", "int", Value::Null),
-                        ("BoolValue", "bool", Value::Null),
-                        ("StringValue", "string", Value::Null),
-                        ("VersionValue", "version", Value::Null),
-                    ],
-                );
+                let fields = [
+                    ("IntValue", "int"),
+                    ("BoolValue", "bool"),
+                    ("StringValue", "string"),
+                    ("VersionValue", "version"),
+                ];
+                let shown = go_struct(attribute, &fields.map(|(go, json)| (go, json, Value::Null)));
                 errors.push(FieldError::invalid(path.text(), shown, "exactly one value must be specified"));
             }
         }
@@ -272,7 +255,7 @@ fn validate_slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks the status of a claim: a driver may report only devices that are allocated to the claim.
 fn validate_allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let key = |device: &Value| ["driver", "pool", "device"].map(|field| text(device, field).to_owned());
-    let results = scope.value.path(&["allocation", "devices", "results"]).and_then(Value::as_list).unwrap_or(&[]);
+    let results = scope.value.list_at(&["allocation", "devices", "results"]);
     let allocated: BTreeSet<_> = results.iter().map(key).collect();
     let path = scope.path.field("devices");
     let devices = list(scope.value, "devices");

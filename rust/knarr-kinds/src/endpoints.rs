@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::{join_truncated, list, number};
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::table::cells::{join_truncated, number};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
@@ -25,10 +25,7 @@ fn validate_endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.text();
     match formats::parse_ip_sloppy(text) {
         Some(ip) => reject_special_ip(ip, text, &path, errors),
-        None => {
-            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(path, text, detail));
-        }
+        None => check_format(formats::validate_legacy_ip, text, scope.path, errors),
     }
 }
 
@@ -56,7 +53,7 @@ fn reject_special_ip(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldE
 fn validate_slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let kind = scope.text("addressType");
     let list = scope.path.field("endpoints");
-    for (index, one) in scope.get("endpoints").as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, one) in scope.get("endpoints").items().iter().enumerate() {
         let place = list.index(index);
         let path = place.field("addresses");
         let addresses = one.get("addresses").and_then(Value::as_list).unwrap_or(&[]);
@@ -72,8 +69,7 @@ fn validate_slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 "FQDN" => validate_fqdn(text, &place, errors),
                 "IPv4" | "IPv6" => {
                     let Some(ip) = formats::parse_ip_sloppy(text) else {
-                        let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-                        errors.push(FieldError::invalid(place, text, detail));
+                        check_format(formats::validate_legacy_ip, text, &path.index(index), errors);
                         continue;
                     };
                     if ip.is_ipv4() != (kind == "IPv4") {
@@ -103,14 +99,14 @@ fn validate_fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
 }
 
 fn endpoints_cell(row: &Row<'_>) -> Value {
-    let subsets = list(row.object, &["subsets"]);
+    let subsets = row.object.list_at(&["subsets"]);
     if subsets.is_empty() {
         return "<none>".into();
     }
     let mut all = Vec::new();
     for subset in subsets {
-        let addresses = || list(subset, &["addresses"]).iter().map(|a| a.str_at(&["ip"]));
-        let ports = list(subset, &["ports"]);
+        let addresses = || subset.list_at(&["addresses"]).iter().map(|a| a.str_at(&["ip"]));
+        let ports = subset.list_at(&["ports"]);
         if ports.is_empty() {
             all.extend(addresses().map(str::to_owned));
         }
@@ -127,7 +123,7 @@ fn endpoints_cell(row: &Row<'_>) -> Value {
 }
 
 fn slice_ports_cell(row: &Row<'_>) -> Value {
-    let ports = list(row.object, &["ports"]);
+    let ports = row.object.list_at(&["ports"]);
     let shown = ports
         .iter()
         .map(|p| match (p.get("port").and_then(Value::as_i64), p.get("name").and_then(Value::as_str)) {
@@ -141,9 +137,11 @@ fn slice_ports_cell(row: &Row<'_>) -> Value {
 }
 
 fn slice_endpoints_cell(row: &Row<'_>) -> Value {
-    let all: Vec<String> = list(row.object, &["endpoints"])
+    let all: Vec<String> = row
+        .object
+        .list_at(&["endpoints"])
         .iter()
-        .flat_map(|e| list(e, &["addresses"]))
+        .flat_map(|e| e.list_at(&["addresses"]))
         .filter_map(|a| a.as_str().map(str::to_owned))
         .collect();
     let count = all.len();

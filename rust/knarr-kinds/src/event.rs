@@ -5,7 +5,7 @@ use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::table::cells::number;
 use knarr_schema::table::{Row, time_since};
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
@@ -21,8 +21,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The names of the fields that differ between core v1 and events.k8s.io. Except for the reporting controller, errors
-/// of both use the internal names, which are those of core.
+/// The field names that differ between core v1 and events.k8s.io. Errors use the core names, except for `controller`.
 struct FieldNames {
     object: &'static str,
     controller: &'static str,
@@ -40,30 +39,26 @@ fn validate_legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn validate_common_fields(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
     // An Event's name may be any valid URL path segment.
     let name = scope.value.str_at(&["metadata", "name"]);
-    for message in formats::validate_path_segment(name) {
-        errors.push(FieldError::invalid(scope.path.field("metadata").child("name"), name, message));
-    }
+    check_format(formats::validate_path_segment, name, &scope.path.field("metadata").field("name"), errors);
     let namespace = scope.value.str_at(&["metadata", "namespace"]);
-    let about = scope.value.str_at(&[names.object, "namespace"]);
+    let object_namespace = scope.value.str_at(&[names.object, "namespace"]);
     let path = || scope.path.field("involvedObject").child("namespace");
-    let timed = !scope.get("eventTime").is_null();
-    let foreign = match (timed, about.is_empty()) {
+    let has_event_time = !scope.get("eventTime").is_null();
+    let namespace_differs = match (has_event_time, object_namespace.is_empty()) {
         (false, true) => !namespace.is_empty() && namespace != "default",
-        (false, false) => namespace != about,
+        (false, false) => namespace != object_namespace,
         (true, true) => namespace != "default" && namespace != "kube-system",
         (true, false) => false,
     };
-    if foreign {
-        errors.push(FieldError::invalid(path(), about, "does not match event.namespace"));
+    if namespace_differs {
+        errors.push(FieldError::invalid(path(), object_namespace, "does not match event.namespace"));
     }
-    if timed {
+    if has_event_time {
         let controller = scope.text(names.controller);
         if controller.is_empty() {
             errors.push(FieldError::required(scope.path.child(names.controller), ""));
         }
-        for message in formats::validate_qualified_name(controller) {
-            errors.push(FieldError::invalid(scope.path.child(names.controller), controller, message));
-        }
+        check_format(formats::validate_qualified_name, controller, &scope.path.field(names.controller), errors);
         for (field, max) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {
             let text = scope.text(field);
             if text.is_empty() {
@@ -78,9 +73,7 @@ fn validate_common_fields(scope: &Scope<'_>, names: &FieldNames, errors: &mut Ve
             errors.push(FieldError::invalid(scope.path.child("message"), "", "can have at most 1024 characters"));
         }
     }
-    for message in formats::validate_dns1123_subdomain(namespace) {
-        errors.push(FieldError::invalid(scope.path.child("namespace"), namespace, message));
-    }
+    check_format(formats::validate_dns1123_subdomain, namespace, &scope.path.field("namespace"), errors);
 }
 
 /// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.

@@ -151,14 +151,11 @@ fn validate_hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks that the mandatory FlowSchemas `exempt` and `catch-all` keep their fixed specs.
 fn validate_mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let everything = || {
-        value!({
-            "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": true, "namespaces": ["*"] }],
-            "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }]
-        })
-    };
+    let mut rule = value!({
+        "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": true, "namespaces": ["*"] }],
+        "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }]
+    });
     let group = |name: &str| value!({ "kind": "Group", "group": { "name": name } });
-    let mut rule = everything();
     let fixed = match scope.value.str_at(&["metadata", "name"]) {
         "exempt" => {
             rule.set_path(&["subjects"], Value::List(vec![group("system:masters")]));
@@ -196,17 +193,17 @@ fn validate_mandatory_level(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn validate_fixed_spec(scope: &Scope<'_>, fixed: &Value, but: &str, errors: &mut Vec<FieldError>) {
+fn validate_fixed_spec(scope: &Scope<'_>, fixed: &Value, exception: &str, errors: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
     if !semantic_eq(spec, fixed) {
         let name = scope.value.str_at(&["metadata", "name"]);
-        let detail = format!("spec of '{name}'{but} must equal the fixed value");
+        let detail = format!("spec of '{name}'{exception} must equal the fixed value");
         errors.push(FieldError::invalid(scope.path.child("spec"), spec.clone(), detail));
     }
 }
 
 fn dangling_cell(row: &Row<'_>) -> Value {
     let conditions = list(row.object.get("status").unwrap_or(&Value::Null), "conditions");
-    let said = conditions.iter().find(|condition| text(condition, "type") == "Dangling");
-    said.map_or("?", |condition| text(condition, "status")).into()
+    let dangling = conditions.iter().find(|condition| text(condition, "type") == "Dangling");
+    dangling.map_or("?", |condition| text(condition, "status")).into()
 }

@@ -1,16 +1,14 @@
 //! Ingress and IngressClass: their annotations, table cells, and the admission plugin DefaultIngressClass, which sets
 //! the default class on an Ingress without a class.
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_objects};
+use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::list;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
-use serde::Deserialize;
 
-use crate::{build_plugin, text};
+use crate::{text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -24,7 +22,7 @@ pub const NATIVES: Natives = Natives {
         ("ingress.ports", ports_cell),
         ("ingressclass.parameters", parameters_cell),
     ],
-    plugins: &[("DefaultIngressClass", build_plugin::<DefaultIngressClass>)],
+    plugins: &[("DefaultIngressClass", |settings| without_settings(settings, DefaultIngressClass))],
     ..Natives::NONE
 };
 
@@ -54,16 +52,16 @@ fn validate_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn warn_about_annotation(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_annotation(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     if annotated_class(scope.value).is_some() && class_name(scope.value).is_none() {
-        let words =
+        let message =
             format!("annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead");
-        lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
+        warnings.push(FieldError::invalid(scope.path.text(), Value::Null, message));
     }
 }
 
 /// Checks that the value is a domain-prefixed path such as `acme.io/foo`.
-fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
     let (given, place) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     if given.is_empty() {
@@ -74,9 +72,7 @@ fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>
         let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
         return errors.push(FieldError::invalid(place, given, detail));
     };
-    for message in formats::validate_dns1123_subdomain(domain) {
-        errors.push(FieldError::invalid(place.clone(), domain, message));
-    }
+    check_format(formats::validate_dns1123_subdomain, domain, scope.path, errors);
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || br"/-._~%!$&'()*+,;=:".contains(&b)) {
         let detail = format!("Invalid path (regex used for validation is '{PATH}')");
         errors.push(FieldError::invalid(place, path, detail));
@@ -84,7 +80,7 @@ fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>
 }
 
 fn hosts_cell(row: &Row<'_>) -> Value {
-    let rules = list(row.object, &["spec", "rules"]);
+    let rules = row.object.list_at(&["spec", "rules"]);
     let mut shown = Vec::new();
     let mut more = false;
     for rule in rules {
@@ -103,7 +99,7 @@ fn hosts_cell(row: &Row<'_>) -> Value {
 }
 
 fn address_cell(row: &Row<'_>) -> Value {
-    let points = list(row.object, &["status", "loadBalancer", "ingress"]);
+    let points = row.object.list_at(&["status", "loadBalancer", "ingress"]);
     let mut shown: Vec<&str> = points
         .iter()
         .map(|point| if text(point, "ip").is_empty() { text(point, "hostname") } else { text(point, "ip") })
@@ -115,7 +111,7 @@ fn address_cell(row: &Row<'_>) -> Value {
 }
 
 fn ports_cell(row: &Row<'_>) -> Value {
-    if list(row.object, &["spec", "tls"]).is_empty() { "80" } else { "80, 443" }.into()
+    if row.object.list_at(&["spec", "tls"]).is_empty() { "80" } else { "80, 443" }.into()
 }
 
 fn parameters_cell(row: &Row<'_>) -> Value {
@@ -129,15 +125,10 @@ fn parameters_cell(row: &Row<'_>) -> Value {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DefaultIngressClass {}
+struct DefaultIngressClass;
 
 fn has_no_class(request: &AdmissionRequest<'_>, ingress: &Value) -> bool {
-    request.operation == Operation::Create
-        && request.subresource.is_empty()
-        && class_name(ingress).is_none()
-        && annotated_class(ingress).is_none()
+    request.creates_object() && class_name(ingress).is_none() && annotated_class(ingress).is_none()
 }
 
 impl Plugin for DefaultIngressClass {
@@ -155,9 +146,8 @@ impl Plugin for DefaultIngressClass {
         let is_default = |class: &&Value| class.str_at(&["metadata", "annotations", DEFAULT_ANNOTATION]) == "true";
         let created = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
         let name = |class: &Value| class.str_at(&["metadata", "name"]).to_owned();
-        let mut classes: Vec<&Value> = find_objects(reads, CLASSES).filter(is_default).collect();
-        classes.sort_by_key(|class| (std::cmp::Reverse(created(class)), name(class)));
-        if let Some(class) = classes.first() {
+        let defaults = find_objects(reads, CLASSES).filter(is_default);
+        if let Some(class) = defaults.min_by_key(|class| (std::cmp::Reverse(created(class)), name(class))) {
             ingress.set_path(&["spec", "ingressClassName"], name(class));
         }
         Ok(())

@@ -96,11 +96,12 @@ pub use job::cron;
 
 use std::collections::BTreeMap;
 
-use knarr_schema::Behavior;
 use knarr_schema::admission::Plugin;
 use knarr_schema::library::BuildResult;
+use knarr_schema::path::Path;
+use knarr_schema::{Behavior, FieldError};
 use knarr_schema::{Library, Natives};
-use knarr_value::{Map, Str, Value};
+use knarr_value::{Map, Quantity, Value};
 use serde::de::DeserializeOwned;
 
 /// The library that kinds are compiled with.
@@ -111,6 +112,15 @@ pub fn library() -> Library {
 /// Creates an admission plugin from its settings.
 fn build_plugin<P: Plugin + DeserializeOwned + 'static>(settings: serde_json::Value) -> BuildResult<dyn Plugin> {
     Ok(Box::new(serde_json::from_value::<P>(settings)?))
+}
+
+/// Returns a plugin that has no settings. Fails if any are given.
+fn without_settings(settings: serde_json::Value, plugin: impl Plugin + 'static) -> BuildResult<dyn Plugin> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct NoSettings {}
+    serde_json::from_value::<NoSettings>(settings)?;
+    Ok(Box::new(plugin))
 }
 
 /// Creates the behavior of a kind's objects from the cluster's settings.
@@ -128,16 +138,36 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or(&[])
 }
 
+fn annotation<'v>(object: &'v Value, key: &str) -> Option<&'v str> {
+    object.path(&["metadata", "annotations", key])?.as_str()
+}
+
+fn parse_quantity(value: &Value) -> Option<Quantity> {
+    Quantity::parse(value.as_str()?).ok()
+}
+
+/// Returns the list at a path for modification, or an empty slice if it is missing.
+fn list_at_mut<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
+    value.path_mut(path).and_then(Value::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
+
+/// Builds a Required error for an empty value, and an Invalid error for any other.
+fn required_or_invalid(path: String, value: &str, detail: &str) -> FieldError {
+    if value.is_empty() { FieldError::required(path, detail) } else { FieldError::invalid(path, value, detail) }
+}
+
+/// Checks that a required value is one of `supported`.
+fn check_enum(value: &str, supported: &[&str], path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if value.is_empty() {
+        errors.push(FieldError::required(path.text(), ""));
+    } else if !supported.contains(&value) {
+        errors.push(FieldError::not_supported(path.text(), value, supported));
+    }
+}
+
 /// Indexes items by a string field. If a value repeats, the first item wins.
 fn index_by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
     items.iter().rev().map(|item| (text(item, field), item)).collect()
-}
-
-/// Sorts a map's entries by key, like Go writes them.
-fn sort_map_keys(map: &mut Map) {
-    let mut entries: Vec<(Str, Value)> = std::mem::take(map).into_iter().collect();
-    entries.sort_by(|(a, _), (b, _)| a.cmp(b));
-    *map = entries.into_iter().collect();
 }
 
 /// Formats a struct like Go's internal type, which has no JSON tags. Each of `fields` has the Go name, the JSON name,

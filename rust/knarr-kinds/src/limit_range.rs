@@ -3,32 +3,27 @@
 
 use std::collections::BTreeSet;
 
-use knarr_pod::resources::{Quantities, aggregate_containers, amounts};
+use knarr_pod::resources::Quantities;
 use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Map, Quantity, Str, Value};
-use serde::Deserialize;
 
 use crate::pod::{allows_overcommit, validate_container_resource_name, validate_resource_name};
-use crate::{build_plugin, list, sort_map_keys, text};
+use crate::{list, parse_quantity, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("limitRange", Rule::Plain(validate_limits))],
     defaults: &[("containerLimits", default_container_limits)],
-    plugins: &[("LimitRanger", build_plugin::<LimitRanger>)],
+    plugins: &[("LimitRanger", |settings| without_settings(settings, LimitRanger))],
     ..Natives::NONE
 };
 
 const RANGES: &str = "limitranges";
 /// The annotation on a pod that lists the values set by this plugin.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
-
-fn parse_quantity(value: &Value) -> Option<Quantity> {
-    value.as_str().and_then(|text| Quantity::parse(text).ok())
-}
 
 fn quantity_entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&'v Str, Quantity)> {
     let map = item.get(field).and_then(Value::as_map).into_iter().flatten();
@@ -49,13 +44,13 @@ fn default_container_limits(item: &mut Value) {
                 target.insert(name, value);
             }
         }
-        sort_map_keys(target);
+        target.sort_keys();
     }
 }
 
 /// Checks the list of limits.
 fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.value.as_list().unwrap_or(&[]);
+    let list = scope.value.items();
     let mut seen = BTreeSet::new();
     for (index, item) in list.iter().enumerate() {
         let place = scope.path.index(index);
@@ -104,19 +99,19 @@ fn validate_type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
 /// Checks that the minimum, maximum, defaults and ratio of one resource are consistent.
 fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldError>) {
     let of = |field: &str| item.get(field).and_then(|map| map.get(name)).and_then(parse_quantity);
-    let (least, most, ratio) = (of("min"), of("max"), of("maxLimitRequestRatio"));
+    let (min, max, ratio) = (of("min"), of("max"), of("maxLimitRequestRatio"));
     let (limit, request) = (of("default"), of("defaultRequest"));
     let mut fail = |field: &str, shown: Quantity, detail: String| {
         errors.push(FieldError::invalid(place.field(field).key(name).text(), shown.canonical(), detail));
     };
     // (the smaller value, its name, the larger value, its name, the field for the error, the value to show)
     let pairs = [
-        (least, "min value", most, "max value", "min", least),
-        (least, "min value", request, "default request value", "defaultRequest", request),
-        (request, "default request value", most, "max value", "defaultRequest", request),
+        (min, "min value", max, "max value", "min", min),
+        (min, "min value", request, "default request value", "defaultRequest", request),
+        (request, "default request value", max, "max value", "defaultRequest", request),
         (request, "default request value", limit, "default limit value", "defaultRequest", request),
-        (least, "min value", limit, "default value", "default", least),
-        (limit, "default value", most, "max value", "default", most),
+        (min, "min value", limit, "default value", "default", min),
+        (limit, "default value", max, "max value", "default", max),
     ];
     for (low, low_words, high, high_words, field, shown) in pairs {
         if let (Some(low), Some(high), Some(shown)) = (low, high, shown)
@@ -131,8 +126,8 @@ fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<
         if ratio < Quantity::new(1) {
             fail("maxLimitRequestRatio", ratio, format!("ratio {shown} is less than 1"));
         }
-        if let (Some(least), Some(most)) = (least, most) {
-            let highest = ratio_of(&most, &least);
+        if let (Some(min), Some(max)) = (min, max) {
+            let highest = ratio_of(&max, &min);
             if ratio.as_nanos() as f64 / 1e9 > highest {
                 let detail = format!("ratio {shown} is greater than max/min = {highest:.6}");
                 fail("maxLimitRequestRatio", ratio, detail);
@@ -153,15 +148,11 @@ fn ratio_of(a: &Quantity, b: &Quantity) -> f64 {
     a.as_nanos() as f64 / b.as_nanos() as f64
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LimitRanger {}
+struct LimitRanger;
 
 /// Whether the request creates or resizes a pod, or writes a claim.
 fn applies_to_request(request: &AdmissionRequest<'_>) -> bool {
-    let dying =
-        request.old.is_some_and(|old| old.path(&["metadata", "deletionTimestamp"]).is_some_and(|v| !v.is_null()));
-    !dying
+    !request.old.is_some_and(knarr_schema::metadata::is_deleting)
         && matches!(
             (request.resource, request.subresource, request.operation),
             ("pods", "", Operation::Create)
@@ -189,13 +180,13 @@ impl Plugin for LimitRanger {
             return Ok(());
         }
         for range in find_objects(reads, RANGES) {
-            let mut wrong = Vec::new();
+            let mut violations = Vec::new();
             for item in limit_items(range) {
-                check_limit_item(request.resource, item, object, &mut wrong);
+                check_limit_item(request.resource, item, object, &mut violations);
             }
             let mut seen = BTreeSet::new();
-            wrong.retain(|line| seen.insert(line.clone()));
-            match &wrong[..] {
+            violations.retain(|line| seen.insert(line.clone()));
+            match &violations[..] {
                 [] => {}
                 [one] => return Err(request.forbidden(object, one)),
                 many => return Err(request.forbidden(object, format_args!("[{}]", many.join(", ")))),
@@ -206,7 +197,7 @@ impl Plugin for LimitRanger {
 }
 
 fn limit_items(range: &Value) -> &[Value] {
-    range.path(&["spec", "limits"]).and_then(Value::as_list).unwrap_or(&[])
+    range.list_at(&["spec", "limits"])
 }
 
 fn apply_defaults(range: &Value, pod: &mut Value) {
@@ -232,7 +223,7 @@ fn apply_defaults(range: &Value, pod: &mut Value) {
     if !given.is_empty() {
         let annotations = pod.make_map().entry("metadata").make_map().entry("annotations").make_map();
         annotations.insert(ANNOTATION, format!("LimitRanger plugin set: {}", given.join("; ")));
-        sort_map_keys(annotations);
+        annotations.sort_keys();
     }
 }
 
@@ -250,7 +241,7 @@ fn add_missing_resources(container: &mut Value, which: &str, defaults: &Map) -> 
     for (name, value) in missing {
         amounts.insert(name, value);
     }
-    sort_map_keys(amounts);
+    amounts.sort_keys();
     names
 }
 
@@ -260,22 +251,16 @@ struct Requirements {
     limits: Quantities,
 }
 
-fn quantities_of(holder: &Value, which: &str) -> Quantities {
-    let mut found = Quantities::default();
-    amounts(holder, which).for_each(|(name, quantity)| found.add_one(name, quantity));
-    found
-}
-
 fn requirements_of(holder: &Value) -> Requirements {
-    Requirements { requests: quantities_of(holder, "requests"), limits: quantities_of(holder, "limits") }
+    Requirements { requests: Quantities::read(holder, "requests"), limits: Quantities::read(holder, "limits") }
 }
 
 /// The total resources of a pod: those of its containers, or its pod-level resources.
 fn pod_requirements(spec: &Value) -> Requirements {
     let total = |which: &str| {
-        let mut sum = aggregate_containers(spec, |container| quantities_of(container, which));
+        let mut sum = Quantities::sum_containers(spec, which);
         for (name, quantity) in
-            quantities_of(spec, which).0.into_iter().filter(|(name, _)| name == "cpu" || name == "memory")
+            Quantities::read(spec, which).0.into_iter().filter(|(name, _)| name == "cpu" || name == "memory")
         {
             sum.0.insert(name, quantity);
         }
@@ -284,27 +269,28 @@ fn pod_requirements(spec: &Value) -> Requirements {
     Requirements { requests: total("requests"), limits: total("limits") }
 }
 
-fn check_limit_item(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) {
+fn check_limit_item(resource: &str, item: &Value, object: &Value, violations: &mut Vec<String>) {
     let spec = object.get("spec").unwrap_or(&NULL);
     match (resource, text(item, "type")) {
         ("pods", "Container") => {
             for container in list(spec, "containers").iter().chain(list(spec, "initContainers")) {
-                check_bounds(item, "Container", &requirements_of(container), wrong);
+                check_bounds(item, "Container", &requirements_of(container), violations);
             }
         }
-        ("pods", "Pod") => check_bounds(item, "Pod", &pod_requirements(spec), wrong),
+        ("pods", "Pod") => check_bounds(item, "Pod", &pod_requirements(spec), violations),
         ("persistentvolumeclaims", kind @ "PersistentVolumeClaim") => {
-            let claim = Requirements { requests: quantities_of(spec, "requests"), limits: Quantities::default() };
-            for (name, least) in quantity_entries(item, "min") {
-                wrong.extend(check_min(kind, name, &least, &claim));
+            let claim = Requirements { requests: Quantities::read(spec, "requests"), limits: Quantities::default() };
+            for (name, min) in quantity_entries(item, "min") {
+                violations.extend(check_min(kind, name, &min, &claim));
             }
-            for (name, most) in quantity_entries(item, "max") {
-                let shown = most.canonical();
+            for (name, max) in quantity_entries(item, "max") {
+                let shown = max.canonical();
                 match claim.requests.0.get(name) {
                     None => {
-                        wrong.push(format!("maximum {name} usage per {kind} is {shown}.  No request is specified"));
+                        violations
+                            .push(format!("maximum {name} usage per {kind} is {shown}.  No request is specified"));
                     }
-                    Some(request) if *request > most => wrong.push(format!(
+                    Some(request) if *request > max => violations.push(format!(
                         "maximum {name} usage per {kind} is {shown}, but request is {}",
                         request.canonical()
                     )),
@@ -316,45 +302,52 @@ fn check_limit_item(resource: &str, item: &Value, object: &Value, wrong: &mut Ve
     }
 }
 
-fn check_bounds(item: &Value, kind: &str, asked: &Requirements, wrong: &mut Vec<String>) {
-    for (name, least) in quantity_entries(item, "min") {
-        wrong.extend(check_min(kind, name, &least, asked));
+fn check_bounds(item: &Value, kind: &str, requirements: &Requirements, violations: &mut Vec<String>) {
+    for (name, min) in quantity_entries(item, "min") {
+        violations.extend(check_min(kind, name, &min, requirements));
     }
-    for (name, most) in quantity_entries(item, "max") {
-        wrong.extend(check_max(kind, name, &most, asked));
+    for (name, max) in quantity_entries(item, "max") {
+        violations.extend(check_max(kind, name, &max, requirements));
     }
     for (name, ratio) in quantity_entries(item, "maxLimitRequestRatio") {
-        wrong.extend(check_ratio(kind, name, &ratio, asked));
+        violations.extend(check_ratio(kind, name, &ratio, requirements));
     }
 }
 
-fn check_min(kind: &str, name: &str, least: &Quantity, asked: &Requirements) -> Option<String> {
-    let words = format!("minimum {name} usage per {kind} is {}", least.canonical());
-    let below = |amount: &&Quantity| *amount < least;
-    let Some(request) = asked.requests.0.get(name) else { return Some(format!("{words}.  No request is specified")) };
+fn check_min(kind: &str, name: &str, min: &Quantity, requirements: &Requirements) -> Option<String> {
+    let words = format!("minimum {name} usage per {kind} is {}", min.canonical());
+    let below = |amount: &&Quantity| *amount < min;
+    let Some(request) = requirements.requests.0.get(name) else {
+        return Some(format!("{words}.  No request is specified"));
+    };
     if below(&request) {
         return Some(format!("{words}, but request is {}", request.canonical()));
     }
-    asked.limits.0.get(name).filter(below).map(|limit| format!("{words}, but limit is {}", limit.canonical()))
+    requirements.limits.0.get(name).filter(below).map(|limit| format!("{words}, but limit is {}", limit.canonical()))
 }
 
-fn check_max(kind: &str, name: &str, most: &Quantity, asked: &Requirements) -> Option<String> {
-    let words = format!("maximum {name} usage per {kind} is {}", most.canonical());
-    let above = |amount: &&Quantity| *amount > most;
-    let Some(limit) = asked.limits.0.get(name) else { return Some(format!("{words}.  No limit is specified")) };
+fn check_max(kind: &str, name: &str, max: &Quantity, requirements: &Requirements) -> Option<String> {
+    let words = format!("maximum {name} usage per {kind} is {}", max.canonical());
+    let above = |amount: &&Quantity| *amount > max;
+    let Some(limit) = requirements.limits.0.get(name) else { return Some(format!("{words}.  No limit is specified")) };
     if above(&limit) {
         return Some(format!("{words}, but limit is {}", limit.canonical()));
     }
-    asked.requests.0.get(name).filter(above).map(|request| format!("{words}, but request is {}", request.canonical()))
+    requirements
+        .requests
+        .0
+        .get(name)
+        .filter(above)
+        .map(|request| format!("{words}, but request is {}", request.canonical()))
 }
 
-fn check_ratio(kind: &str, name: &str, ratio: &Quantity, asked: &Requirements) -> Option<String> {
+fn check_ratio(kind: &str, name: &str, ratio: &Quantity, requirements: &Requirements) -> Option<String> {
     let words = format!("{name} max limit to request ratio per {kind} is {}", ratio.canonical());
     let given = |amounts: &Quantities| amounts.0.get(name).copied().filter(|amount| !amount.is_zero());
-    let Some(request) = given(&asked.requests) else {
+    let Some(request) = given(&requirements.requests) else {
         return Some(format!("{words}, but no request is specified or request is 0"));
     };
-    let Some(limit) = given(&asked.limits) else {
+    let Some(limit) = given(&requirements.limits) else {
         return Some(format!("{words}, but no limit is specified or limit is 0"));
     };
     let found = ratio_of(&limit, &request);

@@ -8,7 +8,7 @@ use knarr_schema::error::Reason;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 use crate::text;
@@ -31,7 +31,7 @@ pub fn validate_match_conditions(
     path: &Path<'_>,
     errors: &mut Vec<FieldError>,
 ) {
-    let conditions = conditions.as_list().unwrap_or_default();
+    let conditions = conditions.items();
     if conditions.len() > CONDITIONS_MAX {
         errors.push(FieldError::too_many(path.text(), conditions.len(), CONDITIONS_MAX));
     }
@@ -48,9 +48,7 @@ pub fn validate_match_conditions(
             errors.push(FieldError::required(here.child("name"), ""));
             continue;
         }
-        for why in formats::validate_qualified_name(name) {
-            errors.push(FieldError::invalid(here.child("name"), name, why));
-        }
+        check_format(formats::validate_qualified_name, name, &here.field("name"), errors);
         if !names.insert(name) {
             errors.push(FieldError::duplicate(here.child("name"), name));
         }

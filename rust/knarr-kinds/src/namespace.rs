@@ -10,14 +10,14 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 use serde::Deserialize;
 
-use crate::{build_behavior, build_plugin, sort_map_keys};
+use crate::build_plugin;
 
 pub const NATIVES: Natives = Natives {
     rules: &[("finalizers", Rule::With(|given| rule_with_args(given, validate_finalizers)))],
     defaults: &[("namespaceLabel", set_name_label)],
     steps: &[("namespaceFinalizer", add_finalizer)],
     plugins: &[("NamespaceLifecycle", build_plugin::<NamespaceLifecycle>)],
-    behaviors: &[("namespace", build_behavior::<NamespaceBehavior>)],
+    behaviors: &[("namespace", |_| Ok(Box::new(NamespaceBehavior)))],
     ..Natives::NONE
 };
 
@@ -32,7 +32,7 @@ struct FinalizerOptions {
 
 /// Checks a namespace's own finalizers: each must have a domain, or be one of Kubernetes'.
 fn validate_finalizers(given: &FinalizerOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for (index, name) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, name) in scope.value.items().iter().enumerate() {
         let name = name.as_str().unwrap_or("");
         let path = if given.each { scope.path.index(index).text() } else { scope.path.text() };
         for message in formats::validate_qualified_name(name) {
@@ -54,13 +54,13 @@ fn set_name_label(namespace: &mut Value) {
     }
     namespace.set_path(&["metadata", "labels", "kubernetes.io/metadata.name"], name.as_str());
     if let Some(labels) = namespace.path_mut(&["metadata", "labels"]).and_then(Value::as_map_mut) {
-        sort_map_keys(labels);
+        labels.sort_keys();
     }
 }
 
 /// Adds the finalizer that the namespace controller removes when the namespace is empty.
 fn add_finalizer(namespace: &mut Value, _old: Option<&Value>) {
-    let list = namespace.path(&["spec", "finalizers"]).and_then(Value::as_list).unwrap_or(&[]);
+    let list = namespace.list_at(&["spec", "finalizers"]);
     if list.iter().any(|f| f.as_str() == Some("kubernetes")) {
         return;
     }
@@ -119,8 +119,7 @@ impl Plugin for NamespaceLifecycle {
 
 /// A deleted namespace first becomes Terminating. It is removed when it has no more finalizers (including
 /// `spec.finalizers`).
-#[derive(Deserialize)]
-struct NamespaceBehavior {}
+struct NamespaceBehavior;
 
 impl Behavior for NamespaceBehavior {
     fn is_held(&self, namespace: &Value) -> bool {

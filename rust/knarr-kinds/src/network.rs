@@ -12,14 +12,17 @@ pub struct Network {
     pub prefix: u8,
 }
 
+impl Network {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (address, prefix) = text.split_once('/')?;
+        let (address, prefix) = (address.parse().ok()?, prefix.parse().ok()?);
+        (8..=30).contains(&prefix).then_some(Self { address, prefix })
+    }
+}
+
 impl<'de> Deserialize<'de> for Network {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
-        let parsed = text
-            .split_once('/')
-            .and_then(|(address, prefix)| Some(Self { address: address.parse().ok()?, prefix: prefix.parse().ok()? }));
-        parsed
-            .filter(|network| (8..=30).contains(&network.prefix))
-            .ok_or_else(|| D::Error::custom(format!("{text:?} is no IPv4 network such as 10.96.0.0/16")))
+        Self::parse(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is no IPv4 network such as 10.96.0.0/16")))
     }
 }

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
-use crate::text;
+use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -71,19 +72,16 @@ impl Network {
 }
 
 fn validate_ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let invalid = |text: &str| formats::by_name("cidr").map(|format| format(text)).unwrap_or_default();
     let cidr = scope.text("cidr");
     if cidr.is_empty() {
         return errors.push(FieldError::required(scope.path.child("cidr"), ""));
     }
-    for message in invalid(cidr) {
-        errors.push(FieldError::invalid(scope.path.child("cidr"), cidr, message));
-    }
+    check_format(formats::validate_cidr, cidr, &scope.path.field("cidr"), errors);
     let Some(whole) = Network::parse(cidr) else { return };
     let list = scope.path.field("except");
-    for (index, except) in scope.get("except").as_list().unwrap_or_default().iter().enumerate() {
+    for (index, except) in scope.get("except").items().iter().enumerate() {
         let (except, place) = (except.as_str().unwrap_or(""), list.index(index).text());
-        let messages = invalid(except);
+        let messages = formats::validate_cidr(except);
         if messages.is_empty()
             && Network::parse(except).is_some_and(|except| !whole.contains(except) || whole.bits >= except.bits)
         {
@@ -95,48 +93,41 @@ fn validate_ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Warns about CIDRs in a non-standard form.
-fn warn_about_cidrs(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_cidrs(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for (i, rule) in list(spec, direction).iter().enumerate() {
             for (j, peer) in list(rule, peers).iter().enumerate() {
                 let Some(block) = peer.get("ipBlock") else { continue };
                 let place = format!("spec.{direction}[{i}].{peers}[{j}].ipBlock");
-                warn_about_cidr(&format!("{place}.cidr"), text(block, "cidr"), lines);
+                warn_about_cidr(&format!("{place}.cidr"), text(block, "cidr"), warnings);
                 for (k, except) in list(block, "except").iter().enumerate() {
-                    warn_about_cidr(&format!("{place}.except[{k}]"), except.as_str().unwrap_or(""), lines);
+                    warn_about_cidr(&format!("{place}.except[{k}]"), except.as_str().unwrap_or(""), warnings);
                 }
             }
         }
     }
 }
 
-fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
-    value.get(field).and_then(Value::as_list).unwrap_or_default()
-}
-
-fn warn_about_cidr(place: &str, given: &str, lines: &mut Vec<FieldError>) {
+fn warn_about_cidr(place: &str, given: &str, warnings: &mut Vec<FieldError>) {
     let Some(network) = Network::parse(given) else { return };
     let size = if network.address.is_ipv4() { 32 } else { 128 };
-    let usual = format!("{}/{}", formats::canonical_ip(network.network_address()), network.bits);
-    let mut say = |words: String| lines.push(FieldError::invalid(place, Value::Null, words));
-    let quoted = |text: &str| knarr_schema::error::quote(text);
-    let (shown, ambiguous) = (quoted(given), network.network_address() != network.address);
+    let canonical = format!("{}/{}", formats::canonical_ip(network.network_address()), network.bits);
+    let mut warn = |words: String| warnings.push(FieldError::invalid(place, Value::Null, words));
+    let (shown, ambiguous) = (quote(given), network.network_address() != network.address);
     if ambiguous {
         let single = format!("{}/{size}", formats::canonical_ip(network.address));
-        let (usual, single) = (quoted(&usual), quoted(&single));
-        say(format!("CIDR value {shown} is ambiguous in this context (should be {usual} or {single}?)"));
+        let (canonical, single) = (quote(&canonical), quote(&single));
+        warn(format!("CIDR value {shown} is ambiguous in this context (should be {canonical} or {single}?)"));
     }
     let (address, bits) = given.split_once('/').unwrap_or_default();
-    let standard =
-        address.parse::<IpAddr>().is_ok_and(|ip| !matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some()))
-            && (bits == "0" || !bits.starts_with('0'));
+    let standard = crate::addresses::is_unambiguous_ip(address) && (bits == "0" || !bits.starts_with('0'));
     if !standard {
-        let usual = quoted(&usual);
-        say(format!(
-            "non-standard CIDR value {shown} will be considered invalid in a future Kubernetes release: use {usual}"
+        let canonical = quote(&canonical);
+        warn(format!(
+            "non-standard CIDR value {shown} will be considered invalid in a future Kubernetes release: use {canonical}"
         ));
-    } else if !ambiguous && given != usual {
-        say(format!("IPv6 CIDR value {shown} should be in RFC 5952 canonical format ({})", quoted(&usual)));
+    } else if !ambiguous && given != canonical {
+        warn(format!("IPv6 CIDR value {shown} should be in RFC 5952 canonical format ({})", quote(&canonical)));
     }
 }

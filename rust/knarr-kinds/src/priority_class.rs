@@ -6,15 +6,13 @@ use knarr_schema::admission::{
     AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
 };
 use knarr_value::Value;
-use serde::Deserialize;
 
-use crate::build_plugin;
+use crate::without_settings;
 
-pub const NATIVES: Natives = Natives { plugins: &[("Priority", build_plugin::<Priority>)], ..Natives::NONE };
+pub const NATIVES: Natives =
+    Natives { plugins: &[("Priority", |settings| without_settings(settings, Priority))], ..Natives::NONE };
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Priority {}
+struct Priority;
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
@@ -30,8 +28,7 @@ fn priority_value(class: &Value) -> i64 {
     class.get("value").and_then(Value::as_i64).unwrap_or(0)
 }
 
-/// The default class. There should be only one. If an older version allowed several, the one with the lowest value is
-/// used, as in Kubernetes.
+/// Finds the default class. If there are several, the lowest value wins, as in Kubernetes.
 fn default_class<'r>(reads: Reads<'r>) -> Option<&'r Value> {
     find_objects(reads, CLASSES).filter(|class| is_default(class)).min_by_key(|class| priority_value(class))
 }

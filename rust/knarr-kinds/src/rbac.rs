@@ -4,9 +4,8 @@ use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::list;
 use knarr_schema::{FieldError, Natives};
-use knarr_value::Value;
+use knarr_value::{Value, value};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("roleRef", Rule::Plain(validate_role_ref))],
@@ -24,11 +23,8 @@ fn validate_role_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if semantic_eq(scope.value, scope.old.unwrap_or(&NULL)) {
         return;
     }
-    let mut shown = knarr_value::Map::new();
-    for (go, json) in [("APIGroup", "apiGroup"), ("Kind", "kind"), ("Name", "name")] {
-        shown.insert(go, scope.text(json));
-    }
-    errors.push(FieldError::invalid(scope.path.text(), Value::Map(shown), "cannot change roleRef"));
+    let shown = value!({"APIGroup": scope.text("apiGroup"), "Kind": scope.text("kind"), "Name": scope.text("name")});
+    errors.push(FieldError::invalid(scope.path.text(), shown, "cannot change roleRef"));
 }
 
 fn role_cell(row: &Row<'_>) -> Value {
@@ -36,7 +32,7 @@ fn role_cell(row: &Row<'_>) -> Value {
 }
 
 fn subjects_cell(row: &Row<'_>, kind: &str) -> Value {
-    let of_kind = list(row.object, &["subjects"]).iter().filter(|s| s.str_at(&["kind"]) == kind);
+    let of_kind = row.object.list_at(&["subjects"]).iter().filter(|s| s.str_at(&["kind"]) == kind);
     let names = of_kind.map(|s| match kind {
         "ServiceAccount" => format!("{}/{}", s.str_at(&["namespace"]), s.str_at(&["name"])),
         _ => s.str_at(&["name"]).to_owned(),

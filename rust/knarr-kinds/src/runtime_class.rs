@@ -3,17 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object};
+use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, find_object};
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
-use knarr_value::{Map, Quantity, Value};
-use serde::Deserialize;
+use knarr_value::{Map, Quantity, Value, value};
 
 use crate::pod::{check_limits, deprecated_label_warning};
-use crate::{build_plugin, go_struct, sort_map_keys, text};
+use crate::{go_struct, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -21,21 +20,19 @@ pub const NATIVES: Natives = Natives {
         ("classTolerations", Rule::Plain(validate_tolerations)),
         ("nodeLabelWarnings", Rule::Plain(warn_about_deprecated_labels)),
     ],
-    plugins: &[("RuntimeClass", build_plugin::<RuntimeClass>)],
+    plugins: &[("RuntimeClass", |settings| without_settings(settings, RuntimeClass))],
     ..Natives::NONE
 };
 
 /// Checks `overhead`: its amounts are validated like the limits of a container.
 fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let mut resources = Map::new();
-    resources.insert("limits", scope.get("podFixed").clone());
-    let resources = Value::Map(resources);
+    let resources = value!({"limits": scope.get("podFixed").clone()});
     check_limits(&Scope { value: &resources, old: None, ..*scope }, errors);
 }
 
 /// Rejects duplicate tolerations in a RuntimeClass, ignoring `tolerationSeconds`.
 fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.value.as_list().unwrap_or(&[]);
+    let list = scope.value.items();
     let key = |one: &Value| ["key", "operator", "value", "effect"].map(|field| text(one, field).to_owned());
     let mut seen = BTreeSet::new();
     for (index, one) in list.iter().enumerate() {
@@ -55,34 +52,28 @@ fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn warn_about_deprecated_labels(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
-        if let Some(words) = deprecated_label_warning(key) {
-            lines.push(FieldError::invalid(scope.path.text(), &key[..], words));
+fn warn_about_deprecated_labels(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    for (key, _) in scope.value.entries() {
+        if let Some(message) = deprecated_label_warning(key) {
+            warnings.push(FieldError::invalid(scope.path.text(), &key[..], message));
         }
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RuntimeClass {}
+struct RuntimeClass;
 
 const CLASSES: &str = "runtimeclasses";
-
-fn is_pod_creation(request: &AdmissionRequest<'_>) -> bool {
-    request.operation == Operation::Create && request.subresource.is_empty()
-}
 
 impl Plugin for RuntimeClass {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
         let name = pod.str_at(&["spec", "runtimeClassName"]);
-        if pass == Pass::Mutate && is_pod_creation(request) && !name.is_empty() {
+        if pass == Pass::Mutate && request.creates_object() && !name.is_empty() {
             reads.push(Read::new("node.k8s.io", CLASSES, "", name));
         }
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !is_pod_creation(request) {
+        if !request.creates_object() {
             return Ok(());
         }
         let name = pod.str_at(&["spec", "runtimeClassName"]).to_owned();
@@ -139,10 +130,10 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
                 _ => selector.insert(key.clone(), value.clone()),
             };
         }
-        sort_map_keys(&mut selector);
+        selector.sort_keys();
         pod.set_path(&["spec", "nodeSelector"], Value::Map(selector));
     }
-    let list = |value: &Value, path: &[&str]| value.path(path).and_then(Value::as_list).unwrap_or(&[]).to_vec();
+    let list = |value: &Value, path: &[&str]| value.list_at(path).to_vec();
     let merged = merge_tolerations([list(pod, &["spec", "tolerations"]), list(scheduling, &["tolerations"])].concat());
     if !merged.is_empty() {
         pod.set_path(&["spec", "tolerations"], Value::List(merged));
@@ -155,16 +146,16 @@ fn merge_tolerations(all: Vec<Value>) -> Vec<Value> {
     fn key_and_value(one: &Value) -> (&str, &str) {
         (text(one, "key"), if text(one, "operator") == "Exists" { "" } else { text(one, "value") })
     }
-    let mut by_place: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    let mut by_key_and_value: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, one) in all.iter().enumerate() {
-        by_place.entry(key_and_value(one)).or_default().push(index);
+        by_key_and_value.entry(key_and_value(one)).or_default().push(index);
     }
     let mut kept = vec![false; all.len()];
     for (index, one) in all.iter().enumerate() {
         knarr_cel::interrupt::check();
         // Only a toleration with the same key and value, or with a wildcard, can cover this one.
-        let places = [key_and_value(one), (text(one, "key"), ""), ("", "")];
-        let mut others = places.iter().filter_map(|place| by_place.get(place)).flatten();
+        let candidates = [key_and_value(one), (text(one, "key"), ""), ("", "")];
+        let mut others = candidates.iter().filter_map(|place| by_key_and_value.get(place)).flatten();
         kept[index] = !others.any(|&at| {
             (if at <= index { kept[at] } else { !semantic_eq(&all[at], one) }) && toleration_covers(&all[at], one)
         });

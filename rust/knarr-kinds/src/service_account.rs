@@ -3,9 +3,9 @@
 
 use knarr_pod::{MIRROR, ReferenceKind, refers_to};
 use knarr_schema::Natives;
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, append_at, find_object};
+use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, append_at, find_object};
 use knarr_schema::error::quote;
-use knarr_value::{Map, Value};
+use knarr_value::{Value, value};
 use serde::Deserialize;
 
 use crate::{build_plugin, index_by_field, text};
@@ -43,14 +43,6 @@ fn is_mirror(pod: &Value) -> bool {
     pod.path(&["metadata", "annotations", MIRROR]).is_some()
 }
 
-fn list<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
-    value.path(path).and_then(Value::as_list).unwrap_or(&[])
-}
-
-fn is_pod_creation(request: &AdmissionRequest<'_>) -> bool {
-    request.operation == Operation::Create && request.subresource.is_empty()
-}
-
 fn adds_containers(request: &AdmissionRequest<'_>) -> bool {
     request.subresource == "ephemeralcontainers"
 }
@@ -71,8 +63,8 @@ fn find_service_account<'r>(
 impl Plugin for ServiceAccount {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
         let needed = match pass {
-            Pass::Mutate => is_pod_creation(request),
-            Pass::Validate => is_pod_creation(request) || adds_containers(request),
+            Pass::Mutate => request.creates_object(),
+            Pass::Validate => request.creates_object() || adds_containers(request),
             Pass::Warn | Pass::Count => false,
         };
         if needed && !is_mirror(pod) {
@@ -81,7 +73,7 @@ impl Plugin for ServiceAccount {
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !is_pod_creation(request) {
+        if !request.creates_object() {
             return Ok(());
         }
         if is_mirror(pod) {
@@ -95,8 +87,8 @@ impl Plugin for ServiceAccount {
         if should_automount(account, pod) {
             self.mount_token(pod, request.suffix);
         }
-        if list(pod, &["spec", "imagePullSecrets"]).is_empty() {
-            let secrets: Vec<Value> = list(account, &["imagePullSecrets"]).to_vec();
+        if pod.list_at(&["spec", "imagePullSecrets"]).is_empty() {
+            let secrets: Vec<Value> = account.list_at(&["imagePullSecrets"]).to_vec();
             if !secrets.is_empty() {
                 pod.set_path(&["spec", "imagePullSecrets"], Value::List(secrets));
             }
@@ -104,9 +96,9 @@ impl Plugin for ServiceAccount {
         self.validate(request, pod, reads)
     }
 
-    /// Runs again after webhooks, which may have added references to Secrets.
+    /// Checks the pod's references to Secrets. It runs again after webhooks, which may have added some.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !is_pod_creation(request) && !adds_containers(request) {
+        if !request.creates_object() && !adds_containers(request) {
             return Ok(());
         }
         if is_mirror(pod) {
@@ -131,19 +123,15 @@ impl Plugin for ServiceAccount {
 impl ServiceAccount {
     fn mount_token(&self, pod: &mut Value, suffix: &str) {
         let existing =
-            list(pod, &["spec", "volumes"]).iter().map(|v| text(v, "name")).find(|n| n.starts_with(VOLUME_PREFIX));
+            pod.list_at(&["spec", "volumes"]).iter().map(|v| text(v, "name")).find(|n| n.starts_with(VOLUME_PREFIX));
         let has_volume = existing.is_some();
         let name = existing.map_or_else(|| format!("{VOLUME_PREFIX}{suffix}"), str::to_string);
-        let mut mount = Map::new();
-        mount.insert("name", name.as_str());
-        mount.insert("readOnly", true);
-        mount.insert("mountPath", MOUNT_PATH);
-        let mount = Value::Map(mount);
+        let mount = value!({"name": &name, "readOnly": true, "mountPath": MOUNT_PATH});
         let mut needed = false;
         for field in ["initContainers", "containers"] {
             let containers = pod.path_mut(&["spec", field]).and_then(Value::as_list_mut);
             for container in containers.into_iter().flatten() {
-                let mounted = list(container, &["volumeMounts"]).iter().any(|m| text(m, "mountPath") == MOUNT_PATH);
+                let mounted = container.list_at(&["volumeMounts"]).iter().any(|m| text(m, "mountPath") == MOUNT_PATH);
                 if !mounted {
                     append_at(container, &[], "volumeMounts", mount.clone());
                     needed = true;
@@ -156,26 +144,11 @@ impl ServiceAccount {
     }
 
     fn token_volume(&self, name: &str) -> Value {
-        let object = |fields: Vec<(&str, Value)>| {
-            let mut map = Map::new();
-            for (key, value) in fields {
-                map.insert(key, value);
-            }
-            Value::Map(map)
-        };
-        let token = object(vec![("expirationSeconds", self.expiration_seconds.into()), ("path", "token".into())]);
-        let item = object(vec![("key", "ca.crt".into()), ("path", "ca.crt".into())]);
-        let ca = object(vec![("name", "kube-root-ca.crt".into()), ("items", Value::List(vec![item]))]);
-        let field = object(vec![("apiVersion", "v1".into()), ("fieldPath", "metadata.namespace".into())]);
-        let file = object(vec![("path", "namespace".into()), ("fieldRef", field)]);
-        let down = object(vec![("items", Value::List(vec![file]))]);
-        let sources = vec![
-            object(vec![("serviceAccountToken", token)]),
-            object(vec![("configMap", ca)]),
-            object(vec![("downwardAPI", down)]),
-        ];
-        let projected = object(vec![("sources", Value::List(sources)), ("defaultMode", 0o644.into())]);
-        object(vec![("name", name.into()), ("projected", projected)])
+        let token = value!({"expirationSeconds": self.expiration_seconds, "path": "token"});
+        let ca = value!({"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]});
+        let file = value!({"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}});
+        let sources = value!([{"serviceAccountToken": token}, {"configMap": ca}, {"downwardAPI": {"items": [file]}}]);
+        value!({"name": name, "projected": {"sources": sources, "defaultMode": 0o644}})
     }
 }
 
@@ -188,9 +161,9 @@ fn validate_mirror_pod(request: &AdmissionRequest<'_>, pod: &Value) -> Result<()
     if !pod.str_at(&["spec", "serviceAccountName"]).is_empty() {
         return Err(request.forbidden(pod, "a mirror pod may not reference service accounts"));
     }
-    let volumes = list(pod, &["spec", "volumes"]);
+    let volumes = pod.list_at(&["spec", "volumes"]);
     let projects = |key: &str| {
-        volumes.iter().any(|v| list(v, &["projected", "sources"]).iter().any(|source| source.get(key).is_some()))
+        volumes.iter().any(|v| v.list_at(&["projected", "sources"]).iter().any(|source| source.get(key).is_some()))
     };
     if refers_to(pod, ReferenceKind::Secret) {
         return Err(request.forbidden(pod, "a mirror pod may not reference secrets"));
@@ -204,8 +177,8 @@ fn validate_mirror_pod(request: &AdmissionRequest<'_>, pod: &Value) -> Result<()
 /// Checks that a pod uses only the Secrets that its ServiceAccount lists.
 fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
-    let allowed = index_by_field(list(account, &["secrets"]), "name");
-    for volume in list(pod, &["spec", "volumes"]) {
+    let allowed = index_by_field(account.list_at(&["secrets"]), "name");
+    for volume in pod.list_at(&["spec", "volumes"]) {
         let Some(secret) = volume.get("secret") else { continue };
         let secret = text(secret, "secretName");
         if !allowed.contains_key(secret) {
@@ -216,8 +189,8 @@ fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     }
     check_env_secrets(account, pod, "initContainers", "init container")?;
     check_env_secrets(account, pod, "containers", "container")?;
-    let allowed = index_by_field(list(account, &["imagePullSecrets"]), "name");
-    for (index, secret) in list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
+    let allowed = index_by_field(account.list_at(&["imagePullSecrets"]), "name");
+    for (index, secret) in pod.list_at(&["spec", "imagePullSecrets"]).iter().enumerate() {
         let secret = text(secret, "name");
         if !allowed.contains_key(secret) {
             return Err(format!(
@@ -232,10 +205,10 @@ fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
 /// container type in messages.
 fn check_env_secrets(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
-    let allowed = index_by_field(list(account, &["secrets"]), "name");
-    for container in list(pod, &["spec", field]) {
+    let allowed = index_by_field(account.list_at(&["secrets"]), "name");
+    for container in pod.list_at(&["spec", field]) {
         let name = text(container, "name");
-        for env in list(container, &["env"]) {
+        for env in container.list_at(&["env"]) {
             let Some(key) = env.path(&["valueFrom", "secretKeyRef"]) else { continue };
             let (secret, env) = (text(key, "name"), text(env, "name"));
             if !allowed.contains_key(secret) {
@@ -244,7 +217,7 @@ fn check_env_secrets(account: &Value, pod: &Value, field: &str, word: &str) -> R
                 ));
             }
         }
-        for source in list(container, &["envFrom"]) {
+        for source in container.list_at(&["envFrom"]) {
             let Some(secret) = source.get("secretRef").map(|s| text(s, "name")) else { continue };
             if !allowed.contains_key(secret) {
                 return Err(format!(

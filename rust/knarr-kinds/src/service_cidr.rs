@@ -10,17 +10,16 @@ use std::net::Ipv4Addr;
 
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
 use knarr_schema::library::Rule;
-use knarr_schema::metadata;
 use knarr_schema::rules::Scope;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{check_format, metadata};
 use knarr_value::{Value, value};
-use serde::Deserialize;
 
 use crate::network::Network;
 use crate::service::ip_key;
-use crate::{build_behavior, go_struct, text};
+use crate::{go_struct, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -30,8 +29,8 @@ pub const NATIVES: Natives = Natives {
     ],
     cells: &[("ipaddress.parent", parent_cell)],
     behaviors: &[
-        ("serviceCidr", build_behavior::<ServiceCidrBehavior>),
-        ("ipAddress", build_behavior::<IpAddressBehavior>),
+        ("serviceCidr", |_| Ok(Box::new(ServiceCidrBehavior))),
+        ("ipAddress", |_| Ok(Box::new(IpAddressBehavior))),
     ],
     ..Natives::NONE
 };
@@ -39,16 +38,8 @@ pub const NATIVES: Natives = Natives {
 /// The prefix of the allocation keys that reserve ServiceCIDR ranges.
 pub const KEY_PREFIX: &str = "servicecidrs/";
 
-/// Parses an IPv4 range that Services can use: one with a prefix of 8 to 30 bits.
-pub fn parse_range(text: &str) -> Option<Network> {
-    let (address, prefix) = text.split_once('/')?;
-    let (address, prefix) = (address.parse().ok()?, prefix.parse().ok()?);
-    (8..=30).contains(&prefix).then_some(Network { address, prefix })
-}
-
 /// A ServiceCIDR owns its ranges until its deletion is requested.
-#[derive(Deserialize)]
-struct ServiceCidrBehavior {}
+struct ServiceCidrBehavior;
 
 impl Behavior for ServiceCidrBehavior {
     fn allocate(
@@ -59,13 +50,16 @@ impl Behavior for ServiceCidrBehavior {
         _subresource: &str,
     ) -> Result<Claims, Refusal> {
         let name = metadata::name(new);
-        let cidrs = new.path(&["spec", "cidrs"]).and_then(Value::as_list).unwrap_or(&[]);
-        let usable = cidrs.iter().filter_map(Value::as_str).filter(|cidr| parse_range(cidr).is_some());
-        let going = !new.str_at(&["metadata", "deletionTimestamp"]).is_empty();
-        let wanted: BTreeSet<String> =
-            if going { BTreeSet::new() } else { usable.map(|cidr| format!("{KEY_PREFIX}{cidr}/{name}")).collect() };
-        let has = reserved_range_keys(cluster, name);
-        let (take, release) = (&wanted - &has, &has - &wanted);
+        let cidrs = new.list_at(&["spec", "cidrs"]);
+        let usable = cidrs.iter().filter_map(Value::as_str).filter(|cidr| Network::parse(cidr).is_some());
+        let is_deleting = !new.str_at(&["metadata", "deletionTimestamp"]).is_empty();
+        let wanted: BTreeSet<String> = if is_deleting {
+            BTreeSet::new()
+        } else {
+            usable.map(|cidr| format!("{KEY_PREFIX}{cidr}/{name}")).collect()
+        };
+        let reserved = reserved_range_keys(cluster, name);
+        let (take, release) = (&wanted - &reserved, &reserved - &wanted);
         Ok(Claims { holder: name.to_owned(), take, release, counts: Vec::new() })
     }
 
@@ -83,8 +77,7 @@ fn reserved_range_keys(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
 
 /// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. A controller
 /// may write a Service's IPAddress after the Service has released the address.
-#[derive(Deserialize)]
-struct IpAddressBehavior {}
+struct IpAddressBehavior;
 
 impl Behavior for IpAddressBehavior {
     fn allocate(
@@ -115,7 +108,7 @@ const IMMUTABLE: &str = "field is immutable";
 
 /// Checks `spec.cidrs`: one range, or one of each family.
 fn validate_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.value.as_list().unwrap_or(&[]);
+    let list = scope.value.items();
     match list.len() {
         0 => return errors.push(FieldError::required(scope.path.text(), "at least one CIDR required")),
         1 | 2 => {}
@@ -126,9 +119,7 @@ fn validate_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     for (index, range) in list.iter().enumerate() {
         let range = range.as_str().unwrap_or("");
-        for message in formats::validate_canonical_cidr(range) {
-            errors.push(FieldError::invalid(scope.path.index(index).text(), range, message));
-        }
+        check_format(formats::validate_canonical_cidr, range, &scope.path.index(index), errors);
     }
     let family = |range: &Value| {
         let address = range.as_str().and_then(|range| range.split_once('/')).map_or("", |(address, _)| address);
@@ -145,7 +136,7 @@ fn validate_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks `spec.cidrs` on update: a second range may be added, and nothing else may change.
 fn validate_changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let (new, old) = (scope.value.as_list().unwrap_or(&[]), scope.old.and_then(Value::as_list).unwrap_or(&[]));
+    let (new, old) = (scope.value.items(), scope.old.and_then(Value::as_list).unwrap_or(&[]));
     if new.len() != old.len() && (new.len(), old.len()) != (2, 1) {
         return errors.push(FieldError::invalid(scope.path.text(), Value::List(new.to_vec()), IMMUTABLE));
     }

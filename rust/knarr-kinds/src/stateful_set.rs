@@ -44,7 +44,7 @@ fn add_claim_volumes(spec: &mut Value, _old: Option<&Value>) {
     if names.is_empty() {
         return;
     }
-    let own = spec.path(&["template", "spec", "volumes"]).and_then(Value::as_list).unwrap_or(&[]);
+    let own = spec.list_at(&["template", "spec", "volumes"]);
     let replaced: std::collections::BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let others = own.iter().filter(|volume| !replaced.contains(text(volume, "name"))).cloned();
     let claimed = names

@@ -8,7 +8,7 @@ use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Map, Value};
 use serde::Deserialize;
 
@@ -58,25 +58,23 @@ fn validate_provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if name.is_empty() {
         return errors.push(FieldError::required(scope.path.text(), ""));
     }
-    for message in formats::validate_qualified_name(&name) {
-        errors.push(FieldError::invalid(scope.path.text(), name.as_str(), message));
-    }
+    check_format(formats::validate_qualified_name, &name, scope.path, errors);
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ParameterOptions {
+pub(crate) struct ParameterOptions {
     /// Require at least one parameter.
     #[serde(default)]
-    required: bool,
+    pub required: bool,
 }
 
 fn map_size_bytes(value: &Value) -> usize {
-    value.as_map().into_iter().flatten().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
+    value.entries().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
 }
 
 /// Validates the count, keys and total size of a class's driver parameters.
-fn validate_parameters(given: &ParameterOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub(crate) fn validate_parameters(given: &ParameterOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     let count = scope.value.as_map().map_or(0, Map::len);
     if count > PARAMETERS_MAX {
@@ -96,7 +94,7 @@ fn validate_parameters(given: &ParameterOptions, scope: &Scope<'_>, errors: &mut
 /// Validates a CSIDriver's lifecycle modes. Errors are reported on the list.
 fn validate_lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
-    for mode in scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).filter(|m| !MODES.contains(m)) {
+    for mode in scope.value.items().iter().filter_map(Value::as_str).filter(|m| !MODES.contains(m)) {
         errors.push(FieldError::not_supported(scope.path.text(), mode, &MODES));
     }
 }
@@ -110,7 +108,7 @@ fn clear_empty_drivers(node: &mut Value, _: Option<&Value>) {
 
 /// Checks that a CSINode's drivers are well formed and unique, and that existing entries are unchanged.
 fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let drivers = scope.value.as_list().unwrap_or(&[]);
+    let drivers = scope.value.items();
     let mut seen = BTreeSet::new();
     for (index, driver) in drivers.iter().enumerate() {
         let place = scope.path.index(index);
@@ -128,9 +126,7 @@ fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             if !seen.insert(key) {
                 errors.push(FieldError::duplicate(place.text(), key));
             }
-            errors.extend(
-                formats::validate_qualified_name(key).into_iter().map(|m| FieldError::invalid(place.text(), key, m)),
-            );
+            check_format(formats::validate_qualified_name, key, &place, errors);
         }
     }
     let olds = crate::index_by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
@@ -197,19 +193,19 @@ fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>
 }
 
 /// Warns about deprecated node labels in a topology selector.
-fn warn_about_topology(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    let mut say = |path: String, words: String| lines.push(FieldError::invalid(path, Value::Null, words));
+fn warn_about_topology(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    let mut warn = |path: String, words: String| warnings.push(FieldError::invalid(path, Value::Null, words));
     let expressions = scope.path.field("matchExpressions");
     for (index, expression) in list(scope.value, "matchExpressions").iter().enumerate() {
         let key = text(expression, "key");
         if let Some(words) = deprecated_label_warning(key) {
-            say(expressions.index(index).child("key"), format!("{key} is {words}"));
+            warn(expressions.index(index).child("key"), format!("{key} is {words}"));
         }
     }
     let labels = scope.path.field("matchLabels");
-    for (key, _) in scope.get("matchLabels").as_map().into_iter().flatten() {
+    for (key, _) in scope.get("matchLabels").entries() {
         if let Some(words) = deprecated_label_warning(key) {
-            say(labels.child(key), words.to_owned());
+            warn(labels.child(key), words.to_owned());
         }
     }
 }

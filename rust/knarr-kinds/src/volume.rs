@@ -10,20 +10,19 @@ use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::list;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Quantity, Value};
-use serde::Deserialize;
 
 use crate::pod::update::diff;
-use crate::{build_plugin, text};
+use crate::storage::{ParameterOptions, validate_parameters};
+use crate::{annotation, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("allowedTopologies", Rule::Plain(validate_allowed_topologies)),
         ("claimUpdate", Rule::Plain(validate_claim_update)),
         ("provisionerName", Rule::Plain(validate_provisioner_name)),
-        ("provisionerParameters", Rule::Plain(validate_provisioner_parameters)),
+        ("provisionerParameters", Rule::Plain(validate_class_parameters)),
         ("claimStatus", Rule::Plain(crate::claim::validate_status)),
         ("claimWarnings", Rule::Plain(crate::claim::collect_warnings)),
         ("nodeTermWarnings", Rule::Plain(crate::pod::warn_about_required_node_term)),
@@ -43,9 +42,9 @@ pub const NATIVES: Natives = Natives {
         ("volume.phase", phase_cell),
     ],
     plugins: &[
-        ("DefaultStorageClass", build_plugin::<DefaultStorageClass>),
-        ("PersistentVolumeClaimResize", build_plugin::<PersistentVolumeClaimResize>),
-        ("StorageObjectInUseProtection", build_plugin::<StorageObjectInUseProtection>),
+        ("DefaultStorageClass", |settings| without_settings(settings, DefaultStorageClass)),
+        ("PersistentVolumeClaimResize", |settings| without_settings(settings, PersistentVolumeClaimResize)),
+        ("StorageObjectInUseProtection", |settings| without_settings(settings, StorageObjectInUseProtection)),
     ],
     ..Natives::NONE
 };
@@ -57,12 +56,6 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const DEFAULT_ANNOTATIONS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-const PARAMETERS_MAX: usize = 512;
-const PARAMETERS_BYTES_MAX: usize = 256 << 10;
-
-fn annotation<'v>(object: &'v Value, name: &str) -> Option<&'v str> {
-    object.path(&["metadata", "annotations", name]).and_then(Value::as_str)
-}
 
 fn storage_class_name(object: &Value) -> &str {
     annotation(object, CLASS_ANNOTATION).unwrap_or_else(|| object.str_at(&["spec", "storageClassName"]))
@@ -81,40 +74,29 @@ fn storage_quantity(object: &Value, path: &[&str]) -> Quantity {
 fn validate_provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default().to_lowercase();
     if !name.is_empty() {
-        let messages = formats::validate_qualified_name(&name);
-        errors.extend(messages.into_iter().map(|why| FieldError::invalid(scope.path.text(), name.clone(), why)));
+        check_format(formats::validate_qualified_name, &name, scope.path, errors);
     }
 }
 
 /// Validates the parameters of a StorageClass.
-fn validate_provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let path = || scope.path.child("parameters");
-    let Some(parameters) = scope.get("parameters").as_map() else { return };
-    if parameters.len() > PARAMETERS_MAX {
-        errors.push(FieldError::too_long(path(), PARAMETERS_MAX));
-        return;
-    }
-    if parameters.get("").is_some() {
-        errors.push(FieldError::invalid(path(), "", "field can not be empty."));
-    }
-    let bytes: usize = parameters.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
-    if bytes > PARAMETERS_BYTES_MAX {
-        errors.push(FieldError::too_long(path(), PARAMETERS_BYTES_MAX));
-    }
+fn validate_class_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let parameters = Scope { value: scope.get("parameters"), path: &scope.path.field("parameters"), ..*scope };
+    validate_parameters(&ParameterOptions { required: false }, &parameters, errors);
 }
 
 /// Checks that a StorageClass's topology terms have valid keys, at least one value per key, and no duplicates.
 fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // Kubernetes reports an empty term as a duplicate.
-    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::from([Vec::new()]);
-    for (index, term) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
+    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::new();
+    seen.insert(Vec::new());
+    for (index, term) in scope.value.items().iter().enumerate() {
         let place = scope.path.index(index);
         let expressions = place.field("matchLabelExpressions");
         let mut labels: Vec<(&str, BTreeSet<&str>)> = Vec::new();
         let mut keys = BTreeSet::new();
-        for (at, expression) in list(term, &["matchLabelExpressions"]).iter().enumerate() {
+        for (at, expression) in term.list_at(&["matchLabelExpressions"]).iter().enumerate() {
             let (key, at) = (text(expression, "key"), expressions.index(at));
-            let values: Vec<&str> = list(expression, &["values"]).iter().filter_map(Value::as_str).collect();
+            let values: Vec<&str> = expression.list_at(&["values"]).iter().filter_map(Value::as_str).collect();
             if values.is_empty() {
                 errors.push(FieldError::required(at.child("values"), ""));
             }
@@ -122,9 +104,7 @@ fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
             for (index, value) in values.iter().enumerate().filter(|(_, value)| !distinct.insert(**value)) {
                 errors.push(FieldError::duplicate(at.field("values").index(index).text(), *value));
             }
-            for why in formats::validate_qualified_name(key) {
-                errors.push(FieldError::invalid(at.child("key"), key, why));
-            }
+            check_format(formats::validate_qualified_name, key, &at.field("key"), errors);
             if !keys.insert(key) {
                 errors.push(FieldError::duplicate(at.child("key"), key));
             }
@@ -162,9 +142,9 @@ fn validate_recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn warn_about_topology_key(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    if let Some(words) = scope.value.as_str().and_then(crate::pod::deprecated_label_warning) {
-        lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
+fn warn_about_topology_key(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    if let Some(message) = scope.value.as_str().and_then(crate::pod::deprecated_label_warning) {
+        warnings.push(FieldError::invalid(scope.path.text(), Value::Null, message));
     }
 }
 
@@ -180,9 +160,9 @@ fn validate_affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const TERMS: [&str; 2] = ["required", "nodeSelectorTerms"];
     let Some(mut old) = scope.old.filter(|old| !old.is_null()).cloned() else { return };
     let terms = old.path_mut(&TERMS).and_then(Value::as_list_mut).into_iter().flatten();
-    for (was, now) in terms.zip(list(scope.value, &TERMS)) {
+    for (was, now) in terms.zip(scope.value.list_at(&TERMS)) {
         let expressions = was.get_mut("matchExpressions").and_then(Value::as_list_mut).into_iter().flatten();
-        for (was, now) in expressions.zip(list(now, &["matchExpressions"])) {
+        for (was, now) in expressions.zip(now.list_at(&["matchExpressions"])) {
             if SUCCESSORS.iter().any(|pair| *pair == (text(was, "key"), text(now, "key"))) {
                 was.set_path(&["key"], text(now, "key"));
             }
@@ -231,12 +211,10 @@ fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let detail = format!("{why}\n{}", diff(before, &now));
         errors.push(FieldError::forbidden(scope.path.child("spec"), detail));
     }
-    let asked = ["spec", "resources", "requests"];
-    let (is, was) = (storage_quantity(scope.value, &asked), storage_quantity(old, &asked));
+    let requests = ["spec", "resources", "requests"];
+    let (is, was) = (storage_quantity(scope.value, &requests), storage_quantity(old, &requests));
     if is < was && is <= storage_quantity(old, &["status", "capacity"]) {
-        let path = scope.path.field("spec");
-        let path = path.field("resources");
-        let path = path.field("requests").child("storage");
+        let path = scope.path.child("spec.resources.requests.storage");
         errors.push(FieldError::forbidden(path, "field can not be less than status.capacity"));
     }
     let mode = scope.value.path(&["spec", "volumeMode"]).unwrap_or(&NULL);
@@ -249,12 +227,12 @@ fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// namespace; other values are dropped, as in Kubernetes.
 fn sync_data_sources(claim: &mut Value, old: Option<&Value>) {
     let Some(spec) = claim.get_mut("spec") else { return };
-    let filled = |spec: &Value, field: &str| spec.get(field).is_some_and(|source| !source.is_null());
+    let is_set = |spec: &Value, field: &str| spec.get(field).is_some_and(|source| !source.is_null());
     if !spec.str_at(&["dataSourceRef", "namespace"]).is_empty() {
         spec.remove_path(&["dataSourceRef"]);
     }
-    let used = old.and_then(|old| old.get("spec")).is_some_and(|old| filled(old, "dataSource"));
-    if !used && !filled(spec, "dataSourceRef") {
+    let used = old.and_then(|old| old.get("spec")).is_some_and(|old| is_set(old, "dataSource"));
+    if !used && !is_set(spec, "dataSourceRef") {
         let source = spec.get("dataSource").unwrap_or(&NULL);
         let known = matches!(
             (text(source, "apiGroup"), text(source, "kind")),
@@ -265,7 +243,7 @@ fn sync_data_sources(claim: &mut Value, old: Option<&Value>) {
         }
     }
     for (from, to) in [("dataSource", "dataSourceRef"), ("dataSourceRef", "dataSource")] {
-        if filled(spec, from) && !filled(spec, to) {
+        if is_set(spec, from) && !is_set(spec, to) {
             let source = spec.get(from).cloned().unwrap_or_default();
             spec.set_path(&[to], source);
         }
@@ -281,7 +259,7 @@ fn phase_cell(row: &Row<'_>) -> Value {
 
 /// Abbreviated access modes, in Kubernetes' order.
 fn format_access_modes(object: &Value, part: &str) -> Value {
-    let has = |mode: &str| list(object, &[part, "accessModes"]).iter().any(|one| one.as_str() == Some(mode));
+    let has = |mode: &str| object.list_at(&[part, "accessModes"]).iter().any(|one| one.as_str() == Some(mode));
     let short =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
     let shown: Vec<&str> = short.into_iter().filter(|(mode, _)| has(mode)).map(|(_, short)| short).collect();
@@ -312,9 +290,7 @@ fn class_name_cell(row: &Row<'_>) -> Value {
 }
 
 /// Gives a claim without a class the default StorageClass, or the newest of several defaults.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DefaultStorageClass {}
+struct DefaultStorageClass;
 
 fn has_class(claim: &Value) -> bool {
     annotation(claim, CLASS_ANNOTATION).is_some()
@@ -331,9 +307,9 @@ impl Plugin for DefaultStorageClass {
     fn mutate(&self, request: &AdmissionRequest<'_>, claim: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if request.operation == Operation::Create && !has_class(claim) {
             let name = |class: &Value| class.str_at(&["metadata", "name"]).to_owned();
-            let made = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
+            let created = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
             let defaults = find_objects(reads, CLASSES).filter(|class| is_default(class));
-            if let Some(class) = defaults.max_by_key(|class| (made(class), std::cmp::Reverse(name(class)))) {
+            if let Some(class) = defaults.max_by_key(|class| (created(class), std::cmp::Reverse(name(class)))) {
                 claim.set_path(&["spec", "storageClassName"], name(class));
             }
         }
@@ -341,16 +317,14 @@ impl Plugin for DefaultStorageClass {
     }
 }
 
-/// A claim can grow only after it is bound, and if its class allows it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PersistentVolumeClaimResize {}
+/// Rejects the expansion of a claim that is not bound, or whose class does not allow it.
+struct PersistentVolumeClaimResize;
 
 fn is_expansion(request: &AdmissionRequest<'_>, claim: &Value) -> bool {
-    let asked = ["spec", "resources", "requests"];
+    let requests = ["spec", "resources", "requests"];
     request.subresource.is_empty()
         && request.operation == Operation::Update
-        && request.old.is_some_and(|old| storage_quantity(claim, &asked) > storage_quantity(old, &asked))
+        && request.old.is_some_and(|old| storage_quantity(claim, &requests) > storage_quantity(old, &requests))
 }
 
 impl Plugin for PersistentVolumeClaimResize {
@@ -379,9 +353,7 @@ impl Plugin for PersistentVolumeClaimResize {
 }
 
 /// Keeps claims and volumes while they are in use, with a finalizer that the protection controllers remove.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct StorageObjectInUseProtection {}
+struct StorageObjectInUseProtection;
 
 impl Plugin for StorageObjectInUseProtection {
     fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, _: Reads<'_>) -> Result<(), Denial> {
@@ -393,7 +365,7 @@ impl Plugin for StorageObjectInUseProtection {
             "volumeattributesclasses" => "kubernetes.io/vac-protection",
             _ => "kubernetes.io/pv-protection",
         });
-        let mut finalizers = list(object, &["metadata", "finalizers"]).to_vec();
+        let mut finalizers = object.list_at(&["metadata", "finalizers"]).to_vec();
         if !finalizers.contains(&wanted) {
             finalizers.push(wanted);
             object.set_path(&["metadata", "finalizers"], Value::List(finalizers));

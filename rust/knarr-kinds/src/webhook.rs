@@ -6,7 +6,7 @@ use knarr_cel::url;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, Natives, formats};
+use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 use crate::{list, text};
@@ -84,9 +84,9 @@ fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), ""));
     }
-    let (mut whole, mut everywhere) = (BTreeSet::new(), BTreeSet::new());
+    let (mut with_any_subresource, mut of_any_resource) = (BTreeSet::new(), BTreeSet::new());
     // As in Kubernetes, only the last resource without a subresource counts.
-    let mut plain = false;
+    let mut names_resource = false;
     for (index, one) in given.iter().enumerate() {
         let place = || path.index(index).text();
         if one.is_empty() {
@@ -94,22 +94,22 @@ fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError
             continue;
         }
         let Some((resource, subresource)) = one.split_once('/') else {
-            plain = *one != "*";
+            names_resource = *one != "*";
             continue;
         };
-        if whole.contains(resource) {
+        if with_any_subresource.contains(resource) {
             let detail = format!("if '{resource}/*' is present, must not specify {one}");
             errors.push(FieldError::invalid(place(), *one, detail));
         }
-        if everywhere.contains(subresource) {
+        if of_any_resource.contains(subresource) {
             let detail = format!("if '*/{subresource}' is present, must not specify {one}");
             errors.push(FieldError::invalid(place(), *one, detail));
         }
         if subresource == "*" {
-            whole.insert(resource);
+            with_any_subresource.insert(resource);
         }
         if resource == "*" {
-            everywhere.insert(subresource);
+            of_any_resource.insert(subresource);
         }
     }
     let mut overlap = |detail: &str| {
@@ -118,14 +118,14 @@ fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError
     if given.len() > 1 && given.contains(&"*/*") {
         overlap("if '*/*' is present, must not specify other resources");
     }
-    if given.contains(&"*") && plain {
+    if given.contains(&"*") && names_resource {
         overlap("if '*' is present, must not specify other resources without subresources");
     }
 }
 
 /// Checks that a webhook accepts at least one AdmissionReview version that knarr supports.
 fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let (given, path) = (scope.value.as_list().unwrap_or_default(), scope.path);
+    let (given, path) = (scope.value.items(), scope.path);
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), format!("must specify one of {REVIEW_VERSIONS}")));
         return;
@@ -136,15 +136,13 @@ fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Validates review versions. With `known`, this server must support one of them.
 pub(crate) fn check_versions(versions: &Value, path: &Path<'_>, known: bool, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
-    for (index, version) in versions.as_list().unwrap_or_default().iter().enumerate() {
+    for (index, version) in versions.items().iter().enumerate() {
         let (version, place) = (version.as_str().unwrap_or(""), path.index(index).text());
         if !seen.insert(version) {
             errors.push(FieldError::invalid(place, version, "duplicate version"));
             continue;
         }
-        for why in formats::validate_dns1035_label(version) {
-            errors.push(FieldError::invalid(place.as_str(), version, why));
-        }
+        check_format(formats::validate_dns1035_label, version, &path.index(index), errors);
     }
     if known && !has_known_version(versions) {
         let detail = format!("must include at least one of {REVIEW_VERSIONS}");
@@ -153,7 +151,7 @@ pub(crate) fn check_versions(versions: &Value, path: &Path<'_>, known: bool, err
 }
 
 pub(crate) fn has_known_version(versions: &Value) -> bool {
-    let mut given = versions.as_list().unwrap_or_default().iter().filter_map(Value::as_str);
+    let mut given = versions.items().iter().filter_map(Value::as_str);
     given.any(|version| REVIEW_VERSIONS.split(", ").any(|known| known == version))
 }
 

@@ -7,9 +7,11 @@ use knarr_schema::rules::selector::Selector;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::table::Row;
 use knarr_schema::table::cells::{column_value, none_if_empty, number as number_at};
-use knarr_schema::{FieldError, Natives, formats};
-use knarr_value::{LabelSelector, Value};
+use knarr_schema::{FieldError, Natives, check_format, formats};
+use knarr_value::{LabelSelector, Value, value};
 use serde::Deserialize;
+
+use crate::go_struct;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -32,11 +34,7 @@ pub const NATIVES: Natives = Natives {
 /// Checks that the value is a non-negative integer or a percentage.
 fn validate_int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
-        Value::Str(text) => {
-            for message in formats::validate_percent(text) {
-                errors.push(FieldError::invalid(scope.path.text(), text.clone(), message));
-            }
-        }
+        Value::Str(text) => check_format(formats::validate_percent, text, scope.path, errors),
         Value::Int(n) if *n < 0 => {
             errors.push(FieldError::invalid(scope.path.text(), Value::Int(*n), "must be greater than or equal to 0"));
         }
@@ -167,22 +165,11 @@ struct StrategyTypes {
 
 /// Reports an unknown strategy type. As in Kubernetes, the error prints the whole strategy as Go's internal struct.
 fn validate_strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let mut shown = knarr_value::Map::new();
-    shown.insert("Type", scope.text("type"));
-    let update = match scope.get("rollingUpdate") {
-        Value::Map(_) => {
-            let mut inner = knarr_value::Map::new();
-            inner.insert(
-                "MaxUnavailable",
-                scope.get("rollingUpdate").get("maxUnavailable").cloned().unwrap_or(Value::Int(0)),
-            );
-            inner.insert("MaxSurge", scope.get("rollingUpdate").get("maxSurge").cloned().unwrap_or(Value::Int(0)));
-            Value::Map(inner)
-        }
-        _ => Value::Null,
-    };
-    shown.insert("RollingUpdate", update);
-    errors.push(FieldError::not_supported(scope.path.text(), Value::Map(shown), &given.types));
+    let fields = [("MaxUnavailable", "maxUnavailable", Value::Int(0)), ("MaxSurge", "maxSurge", Value::Int(0))];
+    let update = scope.get("rollingUpdate");
+    let shown =
+        value!({"Type": scope.text("type"), "RollingUpdate": update.as_map().map(|_| go_struct(update, &fields))});
+    errors.push(FieldError::not_supported(scope.path.text(), shown, &given.types));
 }
 
 fn deployment_ready_cell(row: &Row<'_>) -> Value {

@@ -134,7 +134,7 @@ impl Placement {
         }
     }
 
-    /// Whether the node matches selector and required affinity. labels: sorted by key.
+    /// Whether the node matches selector and required affinity. `labels` must be sorted by key.
     pub fn selects(&self, name: &str, labels: &[(Str, Str)]) -> bool {
         self.selector.iter().all(|(key, value)| label(labels, key) == Some(value.as_str()))
             && self.required.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(name, labels)))

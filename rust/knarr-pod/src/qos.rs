@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use knarr_value::{Quantity, Str, Value};
 
 use crate::list;
-use crate::resources::{Quantities, aggregate_containers, amounts};
+use crate::resources::{Quantities, amounts};
 
 /// Guaranteed: every container has cpu and memory limits, with equal requests. BestEffort: none has any. Otherwise
 /// Burstable. A missing request equals the limit. Pod-level resources, if set, decide alone. Source: component-helpers'
 /// `ComputePodQOS`.
 pub fn class(spec: &Value) -> &'static str {
-    let whole = amounts(spec, "requests").chain(amounts(spec, "limits")).next().is_some();
+    let has_pod_resources = amounts(spec, "requests").chain(amounts(spec, "limits")).next().is_some();
     let containers = || list(spec, "containers").iter().chain(list(spec, "initContainers"));
-    let holders: Vec<&Value> = if whole { vec![spec] } else { containers().collect() };
+    let holders: Vec<&Value> = if has_pod_resources { vec![spec] } else { containers().collect() };
     let (mut used, mut guaranteed) = (false, true);
     for holder in holders {
         for name in ["cpu", "memory"] {
@@ -33,12 +33,7 @@ pub fn class(spec: &Value) -> &'static str {
 
 /// The exact total requests of the containers, by resource.
 pub fn sum_of_requests(spec: &Value) -> BTreeMap<Str, Quantity> {
-    let sum = aggregate_containers(spec, |container| {
-        let mut asked = Quantities::default();
-        amounts(container, "requests").for_each(|(key, quantity)| asked.add_one(key, quantity));
-        asked
-    });
-    sum.0
+    Quantities::sum_containers(spec, "requests").0
 }
 
 #[cfg(test)]

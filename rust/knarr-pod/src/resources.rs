@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use knarr_value::{Quantity, Str, Value};
+use knarr_value::{Map, Quantity, Str, Value};
 
 use crate::{is_sidecar, list};
 
@@ -34,14 +34,14 @@ pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) 
     let mut sidecars = T::default();
     let mut floor = T::default();
     for container in list(spec, "initContainers") {
-        let mut asked = of(container);
+        let mut requested = of(container);
         if is_sidecar(container) {
-            sum.add(&asked);
-            sidecars.add(&asked);
+            sum.add(&requested);
+            sidecars.add(&requested);
         } else {
             // Resources that only sidecars request are already in the sum.
-            asked.add_common(&sidecars);
-            floor.raise_to(&asked);
+            requested.add_common(&sidecars);
+            floor.raise_to(&requested);
         }
     }
     sum.raise_to(&floor);
@@ -53,6 +53,18 @@ pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) 
 pub struct Quantities(pub BTreeMap<Str, Quantity>);
 
 impl Quantities {
+    /// Reads the requests or limits (`which`) of a container or a PodSpec.
+    pub fn read(holder: &Value, which: &str) -> Self {
+        let mut found = Self::default();
+        amounts(holder, which).for_each(|(name, quantity)| found.add_one(name, quantity));
+        found
+    }
+
+    /// Returns the total requests or limits (`which`) of a PodSpec's containers.
+    pub fn sum_containers(spec: &Value, which: &str) -> Self {
+        aggregate_containers(spec, |container| Self::read(container, which))
+    }
+
     pub fn add_one(&mut self, name: &str, quantity: Quantity) {
         match self.0.get_mut(name) {
             Some(sum) => *sum = sum.add(&quantity),
@@ -78,11 +90,8 @@ impl Amounts for Quantities {
 
     fn raise_to(&mut self, other: &Self) {
         for (name, quantity) in &other.0 {
-            match self.0.get(name) {
-                Some(highest) if *highest >= *quantity => {}
-                _ => {
-                    self.0.insert(name.clone(), *quantity);
-                }
+            if self.0.get(name).is_none_or(|highest| highest < quantity) {
+                self.0.insert(name.clone(), *quantity);
             }
         }
     }
@@ -141,9 +150,8 @@ impl Resources {
     /// Fractions are rounded up.
     pub fn from_list(list: Option<&Value>) -> Self {
         let mut found = Resources::default();
-        let mut entries: Vec<_> = list.and_then(Value::as_map).into_iter().flat_map(|map| map.iter()).collect();
-        entries.sort_unstable_by_key(|(name, _)| *name); // In sorted order, each insertion is an append.
-        for (name, value) in entries {
+        // In sorted order, each insertion is an append.
+        for (name, value) in list.and_then(Value::as_map).map(Map::sorted_entries).unwrap_or_default() {
             found.set(name, value);
         }
         found
@@ -196,8 +204,8 @@ pub fn quantity_to_i64(value: &Value, milli: bool) -> i64 {
 
 /// The total requests of a pod: those of its containers, replaced by pod-level requests, plus overhead.
 ///
-/// defaults: the (cpu, memory) assumed for a container without a request; (0, 0) for the actual requests. Source:
-/// k8s.io/component-helpers/resource, PodRequests.
+/// `defaults` is the CPU and memory assumed for a container without a request. Pass (0, 0) for the actual requests.
+/// Source: k8s.io/component-helpers/resource, PodRequests.
 pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
     pod_total(spec, "requests", |container| {
         let list = container.path(&["resources", "requests"]);
@@ -281,8 +289,8 @@ mod tests {
         assert_eq!(pod_requests(&spec, (0, 0)).milli_cpu, 1250);
         assert_eq!((pod_limits(&spec).milli_cpu, pod_limits(&spec).memory), (1250, 0));
         spec.set_path(&["resources", "requests"], value!({ "cpu": "3", "ephemeral-storage": "1" }));
-        let asked = pod_requests(&spec, (0, 0));
-        assert_eq!((asked.milli_cpu, asked.memory, asked.storage), (3250, 2048, 0));
+        let requested = pod_requests(&spec, (0, 0));
+        assert_eq!((requested.milli_cpu, requested.memory, requested.storage), (3250, 2048, 0));
         assert_eq!(pod_requests(&value!({ "containers": [{}, {}] }), (100, 7)).milli_cpu, 200);
     }
 }

@@ -47,8 +47,8 @@ pub struct AdmissionRequest<'a> {
     pub suffix: &'a str,
 }
 
-/// An object that a plugin reads or, with an empty name, all objects of a resource: those of the namespace, or of the
-/// whole cluster if that is empty too. The transaction checks that none of them has been changed, created or deleted.
+/// Names the objects that a plugin reads. An empty name selects all objects, and an empty namespace all namespaces. The
+/// transaction checks that none of them has been changed, created or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Read {
     pub group: Str,
@@ -64,7 +64,8 @@ impl Read {
 }
 
 /// A refusal, with all data for a Status.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Denial {
     pub code: u16,
     /// `Forbidden`, `NotFound` ...
@@ -78,27 +79,16 @@ pub struct Denial {
     pub name: Str,
 }
 
-impl fmt::Display for Denial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Denial {}
-
 impl AdmissionRequest<'_> {
+    /// Whether the request creates an object, as opposed to a subresource.
+    pub fn creates_object(&self) -> bool {
+        self.operation == Operation::Create && self.subresource.is_empty()
+    }
+
     /// Builds a 403 denial with the message of Kubernetes' `admission.NewForbidden`.
     pub fn forbidden(&self, value: &Value, why: impl fmt::Display) -> Denial {
-        let mut name = self.name;
-        if name.is_empty() {
-            name = value.str_at(&["metadata", "name"]);
-        }
-        if name.is_empty() {
-            name = value.str_at(&["metadata", "generateName"]);
-        }
-        if name.is_empty() {
-            name = "Unknown";
-        }
+        let names = [self.name, value.str_at(&["metadata", "name"]), value.str_at(&["metadata", "generateName"])];
+        let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
         let resource = match self.group {
             "" => self.resource.to_string(),
             group => format!("{}.{group}", self.resource),
@@ -128,8 +118,8 @@ pub fn not_found(resource: &str, name: &str) -> Denial {
     }
 }
 
-/// The requested objects that were found. They are shared, because many requests read the same Namespace. If all
-/// objects of a resource were requested, each has an entry under its own name.
+/// The results of a plugin's reads, with one entry per object. The objects are shared, because many requests read the
+/// same Namespace.
 pub type Reads<'r> = &'r [(Read, Option<Arc<Value>>)];
 
 /// Finds an object among the reads by resource and name.
@@ -238,40 +228,6 @@ pub trait Plugin: Send + Sync {
     ) -> Denial {
         let names: Vec<&str> = full.iter().map(|one| one.counter.as_str()).collect();
         request.forbidden(object, format_args!("no room left: {}", names.join(", ")))
-    }
-}
-
-/// The plugins of a kind, in execution order.
-pub struct Admission(Vec<Box<dyn Plugin>>);
-
-impl fmt::Debug for Admission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Admission of {} plugins", self.0.len())
-    }
-}
-
-impl Admission {
-    pub fn new(plugins: Vec<Box<dyn Plugin>>) -> Self {
-        Self(plugins)
-    }
-
-    pub fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value) -> Vec<Read> {
-        let mut reads = Vec::new();
-        self.0.iter().for_each(|plugin| plugin.reads(pass, request, object, &mut reads));
-        reads.dedup();
-        reads
-    }
-
-    pub fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        self.0.iter().try_for_each(|plugin| plugin.mutate(request, object, reads))
-    }
-
-    pub fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        self.0.iter().try_for_each(|plugin| plugin.validate(request, object, reads))
-    }
-
-    pub fn plugins(&self) -> impl Iterator<Item = &dyn Plugin> {
-        self.0.iter().map(|plugin| &**plugin)
     }
 }
 

@@ -23,7 +23,7 @@ pub trait Cluster {
 }
 
 /// The keys that a write reserves and releases. This happens in the transaction that writes the object, so both always
-/// agree. If somebody else takes a key first, the write is decided again.
+/// agree. If another writer takes a key first, the write is retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
     /// The name of the object that holds the keys.
@@ -114,7 +114,7 @@ pub trait Behavior: Send + Sync {
         None
     }
 
-    /// Changes an object when one of its subresources is created. body: the decoded request.
+    /// Changes an object when one of its subresources is created. `body` is the decoded request.
     fn create_subresource(
         &self,
         subresource: &str,

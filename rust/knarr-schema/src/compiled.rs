@@ -1,11 +1,11 @@
 //! A compiled kind: its identity for routing and discovery, and a tree of nodes for each step of a request.
 
-use crate::admission::{Admission, AdmissionRequest, Denial, Pass, Plugin, Read, Reads};
+use crate::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads};
 use crate::behavior::Behavior;
 use crate::custom::{self, Custom};
 use crate::decode::{DecodeError, DecodedObject};
 use crate::defaults::Defaults;
-use crate::doc::{CreatesDoc, DefinedBy, DependentsPolicy, KindDoc, ScaleDoc, StorageDoc};
+use crate::doc::{CreatesDoc, DefinedBy, DependentsPolicy, KindDoc, ScaleDoc, SelectableDoc, StorageDoc};
 use crate::error::{CompileError, FieldError};
 use crate::library::{Conversion, Library};
 use crate::prepare::Prepare;
@@ -113,7 +113,8 @@ pub struct CompiledKind {
     selectable: Vec<SelectableField>,
     defaults: Defaults,
     prepare: Prepare,
-    admission: Admission,
+    /// The admission plugins, in execution order.
+    plugins: Vec<Box<dyn Plugin>>,
     rules: Rules,
     warnings: Warnings,
 }
@@ -138,10 +139,6 @@ impl CompiledKind {
     /// Compiles the document of one kind, taking native functions from `library`. Fails if the declaration is invalid.
     pub fn compile(doc: &[u8], types: &Arc<TypeTable>, library: &Library) -> Result<Self, CompileError> {
         let doc: KindDoc = serde_json::from_slice(doc).map_err(|e| CompileError::new("document", e.to_string()))?;
-        Self::from_doc(doc, types, library)
-    }
-
-    fn from_doc(doc: KindDoc, types: &Arc<TypeTable>, library: &Library) -> Result<Self, CompileError> {
         let type_id = types
             .id(&doc.type_name)
             .ok_or_else(|| CompileError::new("type", format!("{} is not in the type table", doc.type_name)))?;
@@ -164,20 +161,21 @@ impl CompiledKind {
                 scale: sub.scale.clone(),
             });
         }
-        let has = |name: &str| doc.subresources.iter().find(|sub| sub.name == name);
-        let scale = has("scale").and_then(|sub| sub.scale.as_ref());
+        let find_subresource = |name: &str| doc.subresources.iter().find(|sub| sub.name == name);
+        let scale = find_subresource("scale").and_then(|sub| sub.scale.as_ref());
         let scale = scale.map(|paths| [&*paths.spec_replicas, &*paths.status_replicas, &*paths.selector]);
         let custom = doc.custom.as_ref();
-        let custom = custom.map(|own| Custom::build(own, &doc.version, types, (has("status").is_some(), scale)));
+        let custom =
+            custom.map(|own| Custom::build(own, &doc.version, types, find_subresource("status").is_some(), scale));
         let plugins = doc.admission.iter().map(|one| library.plugin(&one.plugin, one.settings.clone()));
         let warnings = Warnings::build(&doc.warnings, &mut builder)?;
         let rules = Rules { create, update, subresources: subresource_updates, groups: builder.finish()? };
         Ok(Self {
             prepare: Prepare::build(&doc.prepare, &doc.subresources, library)?,
             defaults: Defaults::build(&doc.defaults, types, type_id, library)?,
-            admission: Admission::new(plugins.collect::<Result<_, _>>()?),
+            plugins: plugins.collect::<Result<_, _>>()?,
             hooks: HookSteps::from_names(&doc.hooks)?,
-            selectable: selectable(&doc),
+            selectable: doc.selectable.iter().map(compile_selectable_field).collect(),
             rules,
             warnings,
             group: Str::from(&doc.group),
@@ -260,11 +258,11 @@ impl CompiledKind {
         self.storage.is_none() && self.custom.as_ref().is_none_or(Custom::is_storage_version)
     }
 
-    /// Whether a record with the schema tag `form` can be served in this version unchanged.
-    pub fn can_serve_unchanged(&self, form: &str) -> bool {
+    /// Whether a record with the schema tag `tag` can be served in this version unchanged.
+    pub fn can_serve_unchanged(&self, tag: &str) -> bool {
         match &self.custom {
-            Some(custom) => custom.can_serve_unchanged(form),
-            None => self.storage.is_none() && (form.is_empty() || form == self.version),
+            Some(custom) => custom.can_serve_unchanged(tag),
+            None => self.storage.is_none() && (tag.is_empty() || tag == self.version),
         }
     }
 
@@ -273,18 +271,17 @@ impl CompiledKind {
         self.custom.as_ref().map_or(&self.version, Custom::schema_tag)
     }
 
-    /// Convert a parsed body to this kind's form: fields in the table's order, zeros omitted, unknown fields separate.
-    /// An empty list of managedFields is not treated as zero, because it is a request to remove all owners, unlike a
-    /// missing list ([`crate::ownership::update`]). Errors: the first value with a wrong type, with the message of Go's
-    /// decoder.
+    /// Converts a parsed body to canonical form, and reports unknown fields. Fails at the first value of a wrong type.
+    /// An empty list of managedFields is kept, because it asks to remove all owners ([`crate::ownership::update`]).
     pub fn decode(&self, value: Value) -> Result<DecodedObject, DecodeError> {
-        let forget = value.path(&["metadata", "managedFields"]).and_then(Value::as_list).is_some_and(<[_]>::is_empty);
+        let resets_owners =
+            value.path(&["metadata", "managedFields"]).and_then(Value::as_list).is_some_and(<[_]>::is_empty);
         let mut decoded = match &self.custom {
             Some(custom) => custom.decode(&self.types, &self.kind, value)?,
             None => crate::decode::decode(&self.types, self.type_id, &self.kind, value)?,
         };
         crate::decode::check_depth(&decoded.value)?;
-        if forget {
+        if resets_owners {
             decoded.value.set_path(&["metadata", "managedFields"], Value::List(Vec::new()));
         }
         Ok(decoded)
@@ -322,15 +319,17 @@ impl CompiledKind {
 
     /// The objects that a pass of admission needs, determined from this object alone.
     pub fn admission_reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value) -> Vec<Read> {
-        self.admission.reads(pass, request, value)
+        let mut reads = Vec::new();
+        self.plugins().for_each(|plugin| plugin.reads(pass, request, value, &mut reads));
+        reads.dedup();
+        reads
     }
 
-    /// Run the declared plugins in order. They may change `value`; [`Self::prepare_create`] and
-    /// [`Self::prepare_update`] restore the order of its fields. reads: the objects that [`Self::admission_reads`]
-    /// named, each with its content or None. Errors: the first refusal, with Kubernetes' code, reason and message.
+    /// Runs the mutating plugins in order, and stops at the first denial. `reads` has the objects that
+    /// [`Self::admission_reads`] asked for. The prepare step later restores the order of the fields.
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
     pub fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
-        self.admission.mutate(request, value, reads)
+        self.plugins().try_for_each(|plugin| plugin.mutate(request, value, reads))
     }
 
     /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit`].
@@ -341,12 +340,12 @@ impl CompiledKind {
         value: &Value,
         reads: Reads<'_>,
     ) -> Result<(), Denial> {
-        self.admission.validate(request, value, reads)
+        self.plugins().try_for_each(|plugin| plugin.validate(request, value, reads))
     }
 
     /// The admission plugins, each of which may count objects ([`crate::admission::Plugin::counts`]).
     pub fn plugins(&self) -> impl Iterator<Item = &dyn Plugin> {
-        self.admission.plugins()
+        self.plugins.iter().map(|plugin| &**plugin)
     }
 
     /// Returns the validation errors of a new object, in Kubernetes' order.
@@ -391,24 +390,10 @@ fn to_strs(all: &[String]) -> Vec<Str> {
     all.iter().map(Str::from).collect()
 }
 
-fn selectable(doc: &KindDoc) -> Vec<SelectableField> {
-    let split = |path: &str| path.split('.').map(Str::from).collect::<Vec<_>>();
-    doc.selectable
-        .iter()
-        .map(|one| {
-            let paths = if one.paths.is_empty() {
-                vec![split(&one.field)]
-            } else {
-                one.paths.iter().map(|p| split(p)).collect()
-            };
-            SelectableField {
-                field: Str::from(&one.field),
-                paths,
-                default: Str::from(&one.default),
-                hidden: one.hidden,
-            }
-        })
-        .collect()
+fn compile_selectable_field(doc: &SelectableDoc) -> SelectableField {
+    let paths = if doc.paths.is_empty() { std::slice::from_ref(&doc.field) } else { &doc.paths };
+    let paths = paths.iter().map(|path| path.split('.').map(Str::from).collect()).collect();
+    SelectableField { field: Str::from(&doc.field), paths, default: Str::from(&doc.default), hidden: doc.hidden }
 }
 
 fn read_selectable_value(value: &Value, paths: &[Vec<Str>], default: &Str) -> Str {

@@ -8,7 +8,6 @@ mod scalar;
 
 use knarr_value::types::{Field, Shape, Type, TypeId, TypeTable};
 use knarr_value::{Map, Str, Value};
-use std::fmt;
 
 /// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
 const UNKNOWN_MAX: usize = 100;
@@ -28,7 +27,8 @@ pub struct DecodedObject {
 }
 
 /// Reports the first value that has the wrong type.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{decoder}")]
 pub struct DecodeError {
     /// The text of Go's decoder; the machinery adds the prefix `Pod in version "v1" cannot be handled as a Pod: `.
     decoder: String,
@@ -48,21 +48,13 @@ impl DecodeError {
     }
 }
 
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.decoder)
-    }
-}
-
-impl std::error::Error for DecodeError {}
-
 /// Decodes a body as a type. `kind` is the name of the root in errors.
 pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result<DecodedObject, DecodeError> {
     let mut decoder = Decoder { types, unknown: Vec::new(), error: None };
     let value = match value {
         Value::Map(map) => decoder.decode_struct(id, map, &Location::ROOT),
         other => {
-            let found = json_type(&other);
+            let found = other.type_name();
             return Err(DecodeError {
                 decoder: format!(
                     "json: cannot unmarshal {found} into Go value of type {}",
@@ -81,7 +73,7 @@ pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result
 /// Fails if a decoded object nests deeper than [`OBJECT_DEPTH_MAX`].
 pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
     let levels = |name: &str| OBJECT_DEPTH_MAX - 1 + if name == "metadata" { MANAGED_FIELDS_DEPTH } else { 0 };
-    if object.as_map().into_iter().flatten().all(|(name, value)| value.nests_within(levels(name))) {
+    if object.entries().all(|(name, value)| value.nests_within(levels(name))) {
         return Ok(());
     }
     Err(DecodeError::from_message(format!("the object exceeds the maximum depth of {OBJECT_DEPTH_MAX} levels")))
@@ -136,17 +128,17 @@ struct Decoder<'t> {
 }
 
 impl Decoder<'_> {
-    fn decode_struct(&mut self, id: TypeId, map: Map, place: &Location<'_>) -> Map {
+    fn decode_struct(&mut self, id: TypeId, map: Map, location: &Location<'_>) -> Map {
         let types = self.types;
-        let of = types.get(id);
-        let owner = short_name(of);
+        let struct_type = types.get(id);
+        let owner = short_name(struct_type);
         // Fields with their positions in the table; they are nearly always in order.
         let mut found: Vec<(usize, Str, Value)> = Vec::with_capacity(map.len() + 2);
         for (name, value) in map {
-            match of.field_index(&name) {
+            match struct_type.field_index(&name) {
                 Some(position) => {
-                    let field = &of.fields[position];
-                    let here = Location { parent: Some(place), step: Step::Name(&name), owner };
+                    let field = &struct_type.fields[position];
+                    let here = Location { parent: Some(location), step: Step::Name(&name), owner };
                     if let Some(value) = self.decode_field(field, value, &here) {
                         found.push((position, name, value));
                     }
@@ -154,7 +146,7 @@ impl Decoder<'_> {
                 None => {
                     if self.unknown.len() < UNKNOWN_MAX {
                         let mut path = String::new();
-                        Location { parent: Some(place), step: Step::Name(&name), owner }.write(true, &mut path);
+                        Location { parent: Some(location), step: Step::Name(&name), owner }.write(true, &mut path);
                         self.unknown.push(format!("unknown field {}", crate::error::quote(&path)));
                     }
                 }
@@ -163,7 +155,7 @@ impl Decoder<'_> {
         found.sort_by_key(|(position, ..)| *position);
         let mut out = Map::with_capacity(found.len() + 1);
         let mut given = found.into_iter().peekable();
-        for (position, field) in of.fields.iter().enumerate() {
+        for (position, field) in struct_type.fields.iter().enumerate() {
             match given.next_if(|(p, ..)| *p == position) {
                 Some((_, name, value)) => {
                     out.insert(name, value);
@@ -178,12 +170,12 @@ impl Decoder<'_> {
     }
 
     /// Decodes a field. Returns None for a zero value that Go would omit.
-    fn decode_field(&mut self, field: &Field, value: Value, place: &Location<'_>) -> Option<Value> {
+    fn decode_field(&mut self, field: &Field, value: Value, location: &Location<'_>) -> Option<Value> {
         if value.is_null() {
             return None;
         }
-        let value = self.decode_value(&field.shape, value, place);
-        if field.elide_zero && !field.always && is_zero(&field.shape, &value) {
+        let value = self.decode_value(&field.shape, value, location);
+        if field.elide_zero && !field.always && value.is_zero() {
             return None;
         }
         // Turn an empty list or map into null, as Kubernetes' round trip through protobuf storage does.
@@ -191,36 +183,38 @@ impl Decoder<'_> {
         Some(if emptied { Value::Null } else { value })
     }
 
-    fn decode_value(&mut self, shape: &Shape, value: Value, place: &Location<'_>) -> Value {
+    fn decode_value(&mut self, shape: &Shape, value: Value, location: &Location<'_>) -> Value {
         match (shape, value) {
-            // Inside lists and maps, null is the zero value of the item's type.
             (Shape::Raw | Shape::Any | Shape::Fields, value) => value,
-            (shape, Value::Null) => self.zero_value(shape),
-            (Shape::Struct(id), Value::Map(map)) => Value::Map(self.decode_struct(*id, map, place)),
+            // Inside lists and maps, null is the zero value of the item's type.
+            (Shape::Bytes, Value::Null) => Value::from(""),
+            (shape, Value::Null) => self.types.zero_of_shape(shape),
+            (Shape::Struct(id), Value::Map(map)) => Value::Map(self.decode_struct(*id, map, location)),
             (Shape::List(inner), Value::List(items)) => {
                 let mut out = Vec::with_capacity(items.len());
                 for (index, item) in items.into_iter().enumerate() {
-                    let here = Location { parent: Some(place), step: Step::Index(index), owner: place.owner };
+                    let here = Location { parent: Some(location), step: Step::Index(index), owner: location.owner };
                     out.push(self.decode_value(inner, item, &here));
                 }
                 Value::List(out)
             }
             (Shape::Map(inner), Value::Map(mut map)) => {
                 for (key, value) in map.iter_mut() {
-                    let here = Location { parent: Some(place), step: Step::Key(&key[..]), owner: place.owner };
+                    let here = Location { parent: Some(location), step: Step::Key(&key[..]), owner: location.owner };
                     *value = self.decode_value(inner, value.take(), &here);
                 }
-                sort_keys(map)
+                map.sort_keys();
+                Value::Map(map)
             }
             (Shape::OrBool(_), Value::Bool(b)) => Value::Bool(b),
             (Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id), Value::Map(map)) => {
-                Value::Map(self.decode_struct(*id, map, place))
+                Value::Map(self.decode_struct(*id, map, location))
             }
             (Shape::OrList(id), Value::List(items)) => {
-                self.decode_value(&Shape::List(Box::new(Shape::Struct(*id))), Value::List(items), place)
+                self.decode_value(&Shape::List(Box::new(Shape::Struct(*id))), Value::List(items), location)
             }
             (Shape::OrStrings(_), Value::List(items)) => {
-                self.decode_value(&Shape::List(Box::new(Shape::Str)), Value::List(items), place)
+                self.decode_value(&Shape::List(Box::new(Shape::Str)), Value::List(items), location)
             }
             (Shape::Str, Value::Str(s)) => Value::Str(s),
             (Shape::Bool, Value::Bool(b)) => Value::Bool(b),
@@ -231,61 +225,43 @@ impl Decoder<'_> {
             (shape, value) => match scalar::decode_special(shape, &value) {
                 Some(Ok(value)) => value,
                 Some(Err(error)) => {
-                    self.record_error(error);
+                    self.error.get_or_insert_with(|| DecodeError::from_message(error));
                     Value::Null
                 }
                 None => {
-                    self.report_mismatch(shape, &value, place);
+                    self.report_mismatch(shape, &value, location);
                     Value::Null
                 }
             },
         }
     }
 
-    fn zero_value(&self, shape: &Shape) -> Value {
-        match shape {
-            Shape::Str | Shape::Bytes => Value::from(""),
-            Shape::Int32 | Shape::Int64 | Shape::Double | Shape::IntOrString => Value::Int(0),
-            Shape::Bool => Value::Bool(false),
-            Shape::Quantity => Value::from("0"),
-            Shape::Struct(id) => Value::Map(self.types.zero_struct(*id)),
-            _ => Value::Null,
-        }
-    }
-
-    /// Records the error of a special scalar, whose text is the same for the decoder and the converter.
-    fn record_error(&mut self, error: String) {
-        self.error.get_or_insert_with(|| DecodeError { decoder: error.clone(), converter: error });
-    }
-
-    fn report_mismatch(&mut self, shape: &Shape, value: &Value, place: &Location<'_>) {
+    fn report_mismatch(&mut self, shape: &Shape, value: &Value, location: &Location<'_>) {
         if self.error.is_some() {
             return;
         }
         let mut path = String::new();
-        place.write(false, &mut path);
+        location.write(false, &mut path);
         let found = match value {
             Value::Int(n) if matches!(shape, Shape::Int32) => format!("number {n}"),
-            Value::Float(f) if matches!(shape, Shape::Int32 | Shape::Int64) => {
-                format!("number {}", scalar::format_number(*f))
-            }
-            other => json_type(other).to_string(),
+            Value::Float(_) if matches!(shape, Shape::Int32 | Shape::Int64) => format!("number {value}"),
+            other => other.type_name().to_string(),
         };
-        let wanted = self.go_type(shape, place);
+        let wanted = self.go_type(shape, location);
         self.error = Some(DecodeError {
             decoder: format!(
                 "json: cannot unmarshal {found} into Go struct field {}.{path} of type {wanted}",
-                place.owner
+                location.owner
             ),
             converter: scalar::converter_error(shape, value, &wanted),
         });
     }
 
     /// The Go type of a shape. Named string types are looked up by field ([`scalar::go_string_type`]).
-    fn go_type(&self, shape: &Shape, place: &Location<'_>) -> String {
+    fn go_type(&self, shape: &Shape, location: &Location<'_>) -> String {
         match shape {
-            Shape::Str => match place.step {
-                Step::Name(field) => scalar::go_string_type(place.owner, field).unwrap_or("string").into(),
+            Shape::Str => match location.step {
+                Step::Name(field) => scalar::go_string_type(location.owner, field).unwrap_or("string").into(),
                 _ => "string".into(),
             },
             Shape::Int32 => "int32".into(),
@@ -294,8 +270,8 @@ impl Decoder<'_> {
             Shape::Double => "float64".into(),
             Shape::Bytes => "[]uint8".into(),
             Shape::Struct(id) | Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id) => {
-                let of = self.types.get(*id);
-                go_name(of, short_name(of))
+                let struct_type = self.types.get(*id);
+                go_name(struct_type, short_name(struct_type))
             }
             Shape::List(inner) => format!("[]{}", self.go_type(inner, &Location::ROOT)),
             Shape::Map(inner) if matches!(**inner, Shape::Quantity) => "v1.ResourceList".into(),
@@ -311,44 +287,14 @@ impl Decoder<'_> {
     }
 }
 
-/// Whether Go's omitempty would drop this value from a non-pointer field.
-fn is_zero(shape: &Shape, value: &Value) -> bool {
-    match (shape, value) {
-        (Shape::Struct(_), Value::Map(map)) => map.is_empty(),
-        (_, value) => value.is_zero() || value.is_empty(),
-    }
-}
-
-/// Sorts a map by key, as Go's JSON encoder does.
-fn sort_keys(map: Map) -> Value {
-    let sorted = map.iter().zip(map.iter().skip(1)).all(|((a, _), (b, _))| a[..] <= b[..]);
-    if sorted {
-        return Value::Map(map);
-    }
-    let mut entries: Vec<(Str, Value)> = map.into_iter().collect();
-    entries.sort_by(|(a, _), (b, _)| a.cmp(b));
-    Value::Map(entries.into_iter().collect())
-}
-
-fn json_type(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Int(_) | Value::Float(_) => "number",
-        Value::Str(_) => "string",
-        Value::List(_) => "array",
-        Value::Map(_) => "object",
-    }
-}
-
 /// The last part of a type name: `PodSpec` for `io.k8s.api.core.v1.PodSpec`.
-fn short_name(of: &Type) -> &str {
-    of.name.rsplit('.').next().unwrap_or("")
+fn short_name(struct_type: &Type) -> &str {
+    struct_type.name.rsplit('.').next().unwrap_or("")
 }
 
 /// The Go name of a type, such as `v1.PodSpec`.
-fn go_name(of: &Type, kind: &str) -> String {
-    match of.name.rsplit('.').nth(1) {
+fn go_name(struct_type: &Type, kind: &str) -> String {
+    match struct_type.name.rsplit('.').nth(1) {
         Some(version) => format!("{version}.{kind}"),
         None => kind.into(),
     }
@@ -358,17 +304,17 @@ fn go_name(of: &Type, kind: &str) -> String {
 /// in order are not touched.
 pub fn restore_field_order(types: &TypeTable, id: TypeId, value: &mut Value) {
     let Value::Map(map) = value else { return };
-    let of = types.get(id);
+    let struct_type = types.get(id);
     let mut last = 0;
     let mut ordered = true;
     for (name, value) in map.iter_mut() {
-        let Some(position) = of.field_index(name) else { continue };
+        let Some(position) = struct_type.field_index(name) else { continue };
         ordered &= position >= last;
         last = position;
-        reorder_shape(types, &of.fields[position].shape, value);
+        reorder_shape(types, &struct_type.fields[position].shape, value);
     }
     if !ordered {
-        sort_fields(of, map);
+        map.sort_by_key(|name| struct_type.field_index(name).unwrap_or(usize::MAX));
     }
 }
 
@@ -378,12 +324,9 @@ fn reorder_shape(types: &TypeTable, shape: &Shape, value: &mut Value) {
         (Shape::List(inner), Value::List(items)) if !is_scalar(inner) => {
             items.iter_mut().for_each(|item| reorder_shape(types, inner, item));
         }
-        (Shape::Map(inner), value @ Value::Map(_)) => {
-            *value = match value.take() {
-                Value::Map(map) => sort_keys(map),
-                other => other,
-            };
-            if let (false, Value::Map(map)) = (is_scalar(inner), value) {
+        (Shape::Map(inner), Value::Map(map)) => {
+            map.sort_keys();
+            if !is_scalar(inner) {
                 map.iter_mut().for_each(|(_, value)| reorder_shape(types, inner, value));
             }
         }
@@ -393,11 +336,4 @@ fn reorder_shape(types: &TypeTable, shape: &Shape, value: &mut Value) {
 
 fn is_scalar(shape: &Shape) -> bool {
     !matches!(shape, Shape::Struct(_) | Shape::List(_) | Shape::Map(_))
-}
-
-/// Sorts the fields of one struct; unknown ones go last.
-fn sort_fields(of: &Type, map: &mut Map) {
-    let mut entries: Vec<(Str, Value)> = std::mem::take(map).into_iter().collect();
-    entries.sort_by_key(|(name, _)| of.field_index(name).unwrap_or(usize::MAX));
-    *map = entries.into_iter().collect();
 }

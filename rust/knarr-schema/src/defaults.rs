@@ -38,73 +38,49 @@ enum Nesting {
 #[derive(Debug)]
 enum DefaultNode {
     /// Sets an absent field to a constant.
-    Set {
-        path: Vec<Str>,
-        value: Value,
-        when: Option<Condition>,
-        zero: bool,
-        make: bool,
-    },
+    Set { path: Vec<Str>, value: Value, when: Option<Condition>, zero: bool, make: bool },
     /// Sets an absent field to the value of another field.
-    Copy {
-        path: Vec<Str>,
-        from: Vec<Str>,
-        when: Option<Condition>,
-        zero: bool,
-    },
+    Copy { path: Vec<Str>, from: Vec<Str>, when: Option<Condition>, zero: bool },
     /// Removes a field.
-    Clear {
-        path: Vec<Str>,
-        when: Option<Condition>,
-    },
+    Clear { path: Vec<Str>, when: Option<Condition> },
     /// Defaults for each item of a list.
-    Each {
-        path: Vec<Str>,
-        nodes: Vec<DefaultNode>,
-    },
+    Each { path: Vec<Str>, nodes: Vec<DefaultNode> },
+    /// Calls a function of the library.
     Native(library::Defaulter),
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Doc {
-    #[serde(default)]
     path: String,
-    #[serde(default)]
     value: Json,
-    #[serde(default)]
     from: String,
-    #[serde(default)]
     when: Option<Json>,
     /// Treat a zero value as absent, for fields that Go always writes.
-    #[serde(default)]
     zero: bool,
     /// Create missing parent structs.
-    #[serde(default)]
     make: bool,
-    #[serde(default)]
     defaults: Vec<Json>,
-    #[serde(default)]
     name: String,
 }
 
 impl DefaultNode {
     fn build(at: &str, doc: &Json, library: &Library) -> Result<Self, CompileError> {
         let what = doc.get("default").and_then(Json::as_str).unwrap_or("");
-        let form: Doc = parse_node_args(at, doc)?;
+        let args: Doc = parse_node_args(at, doc)?;
         let split = |text: &str| text.split('.').map(Str::from).collect::<Vec<_>>();
-        let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
-        let path = split(&form.path);
+        let when = args.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
+        let path = split(&args.path);
         Ok(match what {
-            "set" => DefaultNode::Set { path, value: to_value(&form.value), when, zero: form.zero, make: form.make },
-            "copy" => DefaultNode::Copy { path, from: split(&form.from), when, zero: form.zero },
+            "set" => DefaultNode::Set { path, value: to_value(&args.value), when, zero: args.zero, make: args.make },
+            "copy" => DefaultNode::Copy { path, from: split(&args.from), when, zero: args.zero },
             "clear" => DefaultNode::Clear { path, when },
             "each" => {
                 let nodes =
-                    form.defaults.iter().map(|d| DefaultNode::build(at, d, library)).collect::<Result<_, _>>()?;
+                    args.defaults.iter().map(|d| DefaultNode::build(at, d, library)).collect::<Result<_, _>>()?;
                 DefaultNode::Each { path, nodes }
             }
-            "native" => DefaultNode::Native(library.defaulter(at, &form.name)?),
+            "native" => DefaultNode::Native(library.defaulter(at, &args.name)?),
             other => return Err(CompileError::new(at, format!("no default is called {other:?}"))),
         })
     }
@@ -112,17 +88,15 @@ impl DefaultNode {
     fn run(&self, map: &mut Value) {
         match self {
             DefaultNode::Set { path, value, when, zero, make } => {
-                if when.as_ref().is_some_and(|c| !eval_condition(c, map, None)) {
-                    return;
-                }
-                if let Some((parent, last)) = parent_of(map, path, *make)
+                if step_applies(when, map, None)
+                    && let Some((parent, last)) = parent_of(map, path, *make)
                     && is_absent(parent.get(last), *zero)
                 {
                     parent.insert(last.clone(), value.clone());
                 }
             }
             DefaultNode::Copy { path, from, when, zero } => {
-                if when.as_ref().is_some_and(|c| !eval_condition(c, map, None)) {
+                if !step_applies(when, map, None) {
                     return;
                 }
                 let Some(value) = from.iter().try_fold(&*map, |v, step| v.get(step)).cloned() else { return };
@@ -133,7 +107,7 @@ impl DefaultNode {
                 }
             }
             DefaultNode::Clear { path, when } => {
-                if when.as_ref().is_none_or(|c| eval_condition(c, map, None))
+                if step_applies(when, map, None)
                     && let Some((parent, last)) = parent_of(map, path, false)
                 {
                     parent.remove(last);
@@ -151,17 +125,14 @@ impl DefaultNode {
 }
 
 fn is_absent(value: Option<&Value>, zero: bool) -> bool {
-    match value {
-        None | Some(Value::Null) => true,
-        Some(value) => zero && (value.is_zero() || value.is_empty()),
-    }
+    value.is_none_or(|value| value.is_null() || (zero && value.is_zero()))
 }
 
 /// Returns the parent map and last name of a path. With `make`, creates missing parents.
 pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: bool) -> Option<(&'v mut Map, &'p Str)> {
-    let (last, way) = path.split_last()?;
+    let (last, parents) = path.split_last()?;
     let mut at = value;
-    for step in way {
+    for step in parents {
         if make && at.get(step).is_none_or(Value::is_null) {
             at.as_map_mut()?.insert(step.clone(), Value::Map(Map::new()));
         }
@@ -170,8 +141,9 @@ pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: boo
     at.as_map_mut().map(|map| (map, last))
 }
 
-/// Evaluates a condition outside any rule group.
-pub(crate) fn eval_condition(condition: &Condition, value: &Value, old: Option<&Value>) -> bool {
+/// Whether a step's optional condition holds. It is evaluated outside any rule group.
+pub(crate) fn step_applies(when: &Option<Condition>, value: &Value, old: Option<&Value>) -> bool {
+    let Some(condition) = when else { return true };
     let frame = Frame::new(value, old, None);
     condition.holds(&Scope { value, old, path: &crate::path::Path::ROOT, frame: &frame, groups: &NoGroups })
 }
@@ -249,12 +221,12 @@ impl TypeGraph<'_> {
 
     /// Returns the types that have defaults or contain such a type.
     fn types_with_defaults(&self) -> std::collections::BTreeSet<u32> {
-        let mut useful: std::collections::BTreeSet<u32> =
-            self.edges.keys().copied().filter(|id| self.nodes.get(id).is_some_and(|n| !n.is_empty())).collect();
+        let mut useful = std::collections::BTreeSet::new();
         loop {
             let before = useful.len();
             for (id, children) in &self.edges {
-                if children.iter().any(|(.., to)| useful.contains(&to.0)) {
+                let has_own = self.nodes.get(id).is_some_and(|nodes| !nodes.is_empty());
+                if has_own || children.iter().any(|(.., to)| useful.contains(&to.0)) {
                     useful.insert(*id);
                 }
             }
@@ -266,16 +238,10 @@ impl TypeGraph<'_> {
 }
 
 fn nested_type(shape: &Shape) -> Option<(Nesting, TypeId)> {
-    match shape {
-        Shape::Struct(id) => Some((Nesting::One, *id)),
-        Shape::List(inner) => match **inner {
-            Shape::Struct(id) => Some((Nesting::List, id)),
-            _ => None,
-        },
-        Shape::Map(inner) => match **inner {
-            Shape::Struct(id) => Some((Nesting::Map, id)),
-            _ => None,
-        },
-        _ => None,
-    }
+    let (nesting, inner) = match shape {
+        Shape::List(inner) => (Nesting::List, &**inner),
+        Shape::Map(inner) => (Nesting::Map, &**inner),
+        other => (Nesting::One, other),
+    };
+    if let Shape::Struct(id) = inner { Some((nesting, *id)) } else { None }
 }

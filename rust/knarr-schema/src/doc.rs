@@ -5,13 +5,13 @@
 
 use crate::error::CompileError;
 use knarr_value::{Str, Value};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// One complete kind. Compiling it needs only this document and the type table.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KindDoc {
     /// Empty for the core group.
@@ -34,7 +34,6 @@ pub struct KindDoc {
     #[serde(rename = "type")]
     pub type_name: String,
     /// Set if objects are stored in the form of another kind (events.k8s.io/v1 over core v1).
-    #[serde(default)]
     pub storage: Option<StorageDoc>,
     #[serde(default)]
     pub subresources: Vec<SubresourceDoc>,
@@ -62,7 +61,6 @@ pub struct KindDoc {
     #[serde(default)]
     pub admission: Vec<AdmissionDoc>,
     /// The kind's write and delete hooks (see [`crate::behavior`]).
-    #[serde(default)]
     pub behavior: Option<BehaviorDoc>,
     /// Steps with a registered Python hook: `prepareCreate`, `prepareUpdate`, `mutate`, `validateCreate`,
     /// `validateUpdate`.
@@ -87,8 +85,7 @@ pub struct KindDoc {
     /// Whether clients may read and write objects in protobuf.
     #[serde(default = "default_true")]
     pub protobuf: bool,
-    /// Nothing is stored: a create is forwarded to another kind's subresource, for the object that the body names.
-    #[serde(default)]
+    /// If set, a create stores nothing and is forwarded to a subresource of the object that the body names.
     pub creates: Option<CreatesDoc>,
     #[serde(default)]
     pub dependents: DependentsPolicy,
@@ -99,10 +96,8 @@ pub struct KindDoc {
     #[serde(default)]
     pub virtual_kind: bool,
     /// Set if the kind has a schema instead of a type.
-    #[serde(default)]
     pub custom: Option<CustomDoc>,
     /// The object that defines this kind. Once it is being deleted, no more objects are created.
-    #[serde(default)]
     pub defined_by: Option<DefinedBy>,
     /// A warning for every client that uses this version.
     #[serde(default)]
@@ -116,7 +111,7 @@ fn default_true() -> bool {
 }
 
 /// The schema of one version of a custom kind. All versions are compiled together.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CustomDoc {
     /// `openAPIV3Schema` of a CustomResourceDefinition.
@@ -126,12 +121,11 @@ pub struct CustomDoc {
     /// Whether clients may use this version.
     pub served: bool,
     /// `spec.conversion.webhook` of the definition. Without it, versions differ only in their schemas.
-    #[serde(default)]
     pub webhook: Option<Json>,
 }
 
 /// Identifies the cluster-scoped object, such as a CustomResourceDefinition, that defines a kind.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DefinedBy {
     pub group: String,
@@ -140,7 +134,7 @@ pub struct DefinedBy {
 }
 
 /// Declares that a kind is stored in the form of another kind.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StorageDoc {
     pub group: String,
@@ -155,17 +149,14 @@ pub struct StorageDoc {
     pub conversion: String,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SubresourceDoc {
     pub name: String,
     pub verbs: Vec<String>,
     /// Group, version and kind of its body if they differ from the parent's (Scale, Binding, TokenRequest).
-    #[serde(default)]
     pub group: Option<String>,
-    #[serde(default)]
     pub version: Option<String>,
-    #[serde(default)]
     pub kind: Option<String>,
     /// Rules on update through this subresource.
     #[serde(default)]
@@ -181,11 +172,10 @@ pub struct SubresourceDoc {
     #[serde(default)]
     pub cold: bool,
     /// For scale: the paths of replicas, of the selector and of the observed replicas.
-    #[serde(default)]
     pub scale: Option<ScaleDoc>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ScaleDoc {
     pub spec_replicas: String,
@@ -198,7 +188,7 @@ pub struct ScaleDoc {
 }
 
 /// The default policy for the dependents of a deleted object (rest.GarbageCollectionPolicy).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DependentsPolicy {
     /// Dependents are deleted with their owner.
@@ -210,26 +200,21 @@ pub enum DependentsPolicy {
     None,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct PrepareDoc {
     /// `status` is removed on create and kept from the old object on update. Only a status update changes it.
-    #[serde(default)]
     pub status: bool,
     /// `metadata.generation` starts at 1 and increases when one of these top-level fields changes; `*`: any except
     /// metadata.
-    #[serde(default)]
     pub generation: Vec<String>,
     /// Nodes of [`crate::prepare`] run on create, on update, and on a status update.
-    #[serde(default)]
     pub create: Vec<Json>,
-    #[serde(default)]
     pub update: Vec<Json>,
-    #[serde(default)]
     pub status_update: Vec<Json>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SelectableDoc {
     /// The name in `--field-selector`.
@@ -246,7 +231,7 @@ pub struct SelectableDoc {
 }
 
 /// One printer column. Exactly one of `path`, `cell` and `json_path` is set.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ColumnDoc {
     pub name: String,
@@ -275,7 +260,7 @@ pub struct ColumnDoc {
 }
 
 /// A declared admission plugin: its name in Kubernetes and its settings.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdmissionDoc {
     pub plugin: String,
@@ -284,7 +269,7 @@ pub struct AdmissionDoc {
 }
 
 /// Names a kind's native behavior and holds its settings.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BehaviorDoc {
     pub name: String,
@@ -293,7 +278,7 @@ pub struct BehaviorDoc {
 }
 
 /// The subresource of another kind to which a create is forwarded.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreatesDoc {
     #[serde(default)]
@@ -304,13 +289,17 @@ pub struct CreatesDoc {
 
 /// Deserializes a node's arguments. Its `rule` tag is removed first, so that an unknown field is an error.
 pub(crate) fn parse_node_args<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, CompileError> {
+    serde_json::from_value(without_tags(doc)).map_err(|e| CompileError::new(at, e.to_string()))
+}
+
+fn without_tags(doc: &Json) -> Json {
     let mut doc = doc.clone();
     if let Some(map) = doc.as_object_mut() {
-        map.remove("rule");
-        map.remove("default");
-        map.remove("step");
+        for tag in ["rule", "default", "step"] {
+            map.remove(tag);
+        }
     }
-    serde_json::from_value(doc).map_err(|e| CompileError::new(at, e.to_string()))
+    doc
 }
 
 /// Converts a constant in a declaration to a value.
@@ -324,12 +313,6 @@ pub(crate) fn to_value(json: &Json) -> Value {
         },
         Json::String(s) => Value::Str(Str::from(s)),
         Json::Array(items) => Value::List(items.iter().map(to_value).collect()),
-        Json::Object(fields) => {
-            let mut map = knarr_value::Map::new();
-            for (key, value) in fields {
-                map.insert(Str::from(key), to_value(value));
-            }
-            Value::Map(map)
-        }
+        Json::Object(fields) => Value::Map(fields.iter().map(|(key, value)| (key, to_value(value))).collect()),
     }
 }

@@ -3,7 +3,9 @@
 //! The message is that of `field.Error.ErrorBody` in apimachinery. The machinery turns a list of field errors into the
 //! causes of a Status.
 
+use crate::path::Path;
 use knarr_value::Value;
+use knarr_value::formats::Format;
 pub use knarr_value::quote;
 use std::fmt;
 
@@ -118,23 +120,14 @@ impl FieldError {
     /// Reports a value longer than `max` bytes.
     pub fn too_long(path: impl Into<String>, max: usize) -> Self {
         let unit = if max == 1 { "byte" } else { "bytes" };
-        Self {
-            path: path.into(),
-            reason: Reason::TooLong,
-            value: None,
-            detail: format!("may not be more than {max} {unit}"),
-        }
+        Self { reason: Reason::TooLong, ..Self::forbidden(path, format!("may not be more than {max} {unit}")) }
     }
 
     /// A list with `actual` items, of which only `max` are allowed.
     pub fn too_many(path: impl Into<String>, actual: usize, max: usize) -> Self {
         let unit = if max == 1 { "item" } else { "items" };
-        Self {
-            path: path.into(),
-            reason: Reason::TooMany,
-            value: Some(Value::Int(actual as i64)),
-            detail: format!("must have at most {max} {unit}"),
-        }
+        let detail = format!("must have at most {max} {unit}");
+        Self { reason: Reason::TooMany, ..Self::invalid(path, actual as i64, detail) }
     }
 
     /// The message of the cause: reason, value and detail, without the path.
@@ -169,8 +162,17 @@ impl fmt::Display for FieldError {
     }
 }
 
+/// Adds an Invalid error for each way in which `value` violates a format.
+#[inline]
+pub fn check_format(format: Format, value: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    for message in format(value) {
+        errors.push(FieldError::invalid(path.text(), value, message));
+    }
+}
+
 /// Why a declaration cannot be compiled. This is a bug of the kind's author, never an error in a user's object.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("declaration, at {at}: {what}")]
 pub struct CompileError {
     /// The place in the document, e.g. `rules/PodSpec`.
     pub at: String,
@@ -182,14 +184,6 @@ impl CompileError {
         Self { at: at.into(), what: what.into() }
     }
 }
-
-impl fmt::Display for CompileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "declaration, at {}: {}", self.at, self.what)
-    }
-}
-
-impl std::error::Error for CompileError {}
 
 #[cfg(test)]
 mod tests {

@@ -37,6 +37,6 @@ pub use compiled::{CompiledKind, HookSteps, SubresourceInfo};
 pub use custom::Custom;
 pub use decode::{DecodeError, DecodedObject};
 pub use doc::{ColumnDoc, KindDoc};
-pub use error::{CompileError, FieldError, Reason};
+pub use error::{CompileError, FieldError, Reason, check_format};
 pub use library::{Library, Natives};
 pub use subresource::Subresource;

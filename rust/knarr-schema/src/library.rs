@@ -3,7 +3,6 @@
 //! Each kind or family of kinds has one file or folder in knarr-kinds. Its functions are a [`Natives`], and all of them
 //! together a [`Library`]. Names are resolved when a kind is compiled, not while it is served.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use knarr_value::Value;
@@ -79,16 +78,19 @@ impl Natives {
         Self { rules: &[], defaults: &[], steps: &[], cells: &[], conversions: &[], plugins: &[], behaviors: &[] };
 }
 
+/// Functions with their names. A linear search is enough, because names are resolved only when a kind is compiled.
+type Table<T> = Vec<(&'static str, T)>;
+
 /// All native functions, by name.
 #[derive(Default)]
 pub struct Library {
-    rules: BTreeMap<&'static str, Rule>,
-    defaults: BTreeMap<&'static str, Defaulter>,
-    steps: BTreeMap<&'static str, Step>,
-    cells: BTreeMap<&'static str, Cell>,
-    conversions: BTreeMap<&'static str, Conversion>,
-    plugins: BTreeMap<&'static str, MakePlugin>,
-    behaviors: BTreeMap<&'static str, MakeBehavior>,
+    rules: Table<Rule>,
+    defaults: Table<Defaulter>,
+    steps: Table<Step>,
+    cells: Table<Cell>,
+    conversions: Table<Conversion>,
+    plugins: Table<MakePlugin>,
+    behaviors: Table<MakeBehavior>,
 }
 
 impl fmt::Debug for Library {
@@ -101,9 +103,10 @@ impl Library {
     /// Collects the functions of these files and the common cells. Panics if two functions of one type have the same
     /// name.
     pub fn of(files: &[&Natives]) -> Self {
-        fn add<T: Copy>(to: &mut BTreeMap<&'static str, T>, from: &[(&'static str, T)]) {
+        fn add<T: Copy>(to: &mut Table<T>, from: &[(&'static str, T)]) {
             for (name, function) in from {
-                assert!(to.insert(name, *function).is_none(), "two native functions are called {name}");
+                assert!(to.iter().all(|(known, _)| known != name), "two native functions are called {name}");
+                to.push((name, *function));
             }
         }
         let mut library = Self::default();
@@ -162,11 +165,7 @@ fn or_empty(settings: Json) -> Json {
     if settings.is_null() { serde_json::json!({}) } else { settings }
 }
 
-fn find_native<T: Copy>(
-    at: &str,
-    among: &BTreeMap<&'static str, T>,
-    what: &str,
-    name: &str,
-) -> Result<T, CompileError> {
-    among.get(name).copied().ok_or_else(|| CompileError::new(at, format!("no native {what} is called {name:?}")))
+fn find_native<T: Copy>(at: &str, among: &Table<T>, what: &str, name: &str) -> Result<T, CompileError> {
+    let found = among.iter().find(|(known, _)| *known == name).map(|(_, function)| *function);
+    found.ok_or_else(|| CompileError::new(at, format!("no native {what} is called {name:?}")))
 }

@@ -29,16 +29,12 @@ pub fn remove(value: &mut Value, field: &str) {
 }
 
 /// Sets a field of a struct at its position in the type's order, which is the canonical one.
-pub fn insert_in_order(types: &TypeTable, of: &str, map: &mut Map, field: &str, to: impl Into<Value>) {
-    let order = types.id(of).map(|id| &types.get(id).fields);
-    let place = |name: &str| order.and_then(|fields| fields.iter().position(|field| field.name == name));
-    let own = place(field);
-    let at = map.keys().position(|key| place(key) > own).unwrap_or(map.len());
-    if map.contains_key(field) {
-        map.insert(field, to);
-    } else {
-        map.insert_at(at, field, to);
-    }
+pub fn insert_in_order(types: &TypeTable, type_name: &str, map: &mut Map, field: &str, to: impl Into<Value>) {
+    let order = types.id(type_name).map(|id| &types.get(id).fields);
+    let rank = |name: &str| order.and_then(|fields| fields.iter().position(|field| field.name == name));
+    let own = rank(field);
+    let at = map.keys().position(|key| rank(key) > own).unwrap_or(map.len());
+    map.insert_at(at, field, to);
 }
 
 /// A wall-clock time in the format of metadata: whole seconds, UTC.
@@ -52,7 +48,7 @@ pub fn is_deleting(value: &Value) -> bool {
 }
 
 pub fn finalizers(value: &Value) -> impl Iterator<Item = &str> {
-    value.path(&["metadata", "finalizers"]).and_then(Value::as_list).unwrap_or(&[]).iter().filter_map(Value::as_str)
+    value.list_at(&["metadata", "finalizers"]).iter().filter_map(Value::as_str)
 }
 
 pub fn has_finalizers(value: &Value) -> bool {
@@ -98,13 +94,10 @@ const ORDER: [&str; 15] = [
 /// Brings metadata's fields into canonical order, in which objects are stored.
 pub fn canonicalize(value: &mut Value) {
     let map = metadata(value);
-    let place = |key: &str| ORDER.iter().position(|one| *one == key).unwrap_or(ORDER.len());
-    if map.keys().map(|key| place(key)).is_sorted() {
-        return;
+    let rank = |key: &str| ORDER.iter().position(|one| *one == key).unwrap_or(ORDER.len());
+    if !map.keys().map(|key| rank(key)).is_sorted() {
+        map.sort_by_key(rank);
     }
-    let mut fields: Vec<_> = std::mem::take(map).into_iter().collect();
-    fields.sort_by_key(|(key, _)| place(key));
-    *map = fields.into_iter().collect();
 }
 
 /// A UUID (version 4) from random numbers.

@@ -27,27 +27,18 @@ enum Step<'a> {
     Key(&'a str),
 }
 
-impl<'a> Path<'a> {
+impl Path<'_> {
     pub const ROOT: Path<'static> = Path { parent: None, step: Step::Root };
 
-    pub fn field<'b>(&'b self, name: &'b str) -> Path<'b>
-    where
-        'a: 'b,
-    {
+    pub fn field<'b>(&'b self, name: &'b str) -> Path<'b> {
         Path { parent: Some(self), step: Step::Field(name) }
     }
 
-    pub fn index<'b>(&'b self, index: usize) -> Path<'b>
-    where
-        'a: 'b,
-    {
+    pub fn index(&self, index: usize) -> Path<'_> {
         Path { parent: Some(self), step: Step::Index(index) }
     }
 
-    pub fn key<'b>(&'b self, key: &'b str) -> Path<'b>
-    where
-        'a: 'b,
-    {
+    pub fn key<'b>(&'b self, key: &'b str) -> Path<'b> {
         Path { parent: Some(self), step: Step::Key(key) }
     }
 
@@ -61,6 +52,11 @@ impl<'a> Path<'a> {
     /// Formats the path of a child field.
     pub fn child(&self, name: &str) -> String {
         self.field(name).text()
+    }
+
+    /// Formats the path of a child field if a name is given, or else this path.
+    pub fn child_or_self(&self, name: Option<&str>) -> String {
+        name.map_or_else(|| self.text(), |name| self.child(name))
     }
 
     /// The name of the field at the end of the path, or of the field that contains the item there. Empty for the root.

@@ -1,7 +1,7 @@
 //! The steps of Kubernetes' registry strategies before validation: they separate status and spec, set generations, and
 //! reset fields that clients may not set.
 
-use crate::defaults::{eval_condition, parent_of};
+use crate::defaults::{parent_of, step_applies};
 use crate::doc::{PrepareDoc, SubresourceDoc, parse_node_args, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
@@ -10,7 +10,7 @@ use crate::rules::immutable::semantic_eq;
 use crate::rules::scope::NULL;
 use crate::subresource::Subresource;
 use knarr_value::types::{TypeId, TypeTable};
-use knarr_value::{Str, Value};
+use knarr_value::{Map, Str, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -24,41 +24,36 @@ pub struct Prepare {
     /// The fields that each subresource may change.
     changes: Vec<(Str, Vec<Vec<Str>>)>,
     /// The extra steps of each subresource.
-    others: Vec<(Str, Vec<Step>)>,
+    subresource_steps: Vec<(Str, Vec<Step>)>,
 }
 
-/// One change to an object before validation. `Keep` restores the old object's value.
+/// One change to an object before validation. `Set` with null removes a field. `Keep` restores the old object's value.
 #[derive(Debug)]
 pub(crate) enum Step {
     Set { path: Vec<Str>, value: Value, when: Option<Condition> },
-    Clear { path: Vec<Str>, when: Option<Condition> },
     Keep { path: Vec<Str>, when: Option<Condition> },
     Native(library::Step),
 }
 
 impl Step {
     pub(crate) fn build(at: &str, doc: &Json, library: &Library) -> Result<Self, CompileError> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Form {
-            #[serde(default)]
+        #[derive(Default, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        struct Doc {
             path: String,
-            #[serde(default)]
             value: Json,
-            #[serde(default)]
             when: Option<Json>,
-            #[serde(default)]
             name: String,
         }
         let what = doc.get("step").and_then(Json::as_str).unwrap_or("");
-        let form: Form = parse_node_args(at, doc)?;
-        let path: Vec<Str> = form.path.split('.').map(Str::from).collect();
-        let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
+        let args: Doc = parse_node_args(at, doc)?;
+        let path: Vec<Str> = args.path.split('.').map(Str::from).collect();
+        let when = args.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
         Ok(match what {
-            "set" => Step::Set { path, value: to_value(&form.value), when },
-            "clear" => Step::Clear { path, when },
+            "set" => Step::Set { path, value: to_value(&args.value), when },
+            "clear" => Step::Set { path, value: Value::Null, when },
             "keep" => Step::Keep { path, when },
-            "native" => Step::Native(library.step(at, &form.name)?),
+            "native" => Step::Native(library.step(at, &args.name)?),
             other => return Err(CompileError::new(at, format!("no step is called {other:?}"))),
         })
     }
@@ -66,17 +61,12 @@ impl Step {
     pub(crate) fn run(&self, value: &mut Value, old: Option<&Value>) {
         match self {
             Step::Set { path, value: constant, when } => {
-                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
+                if step_applies(when, value, old) {
                     set_or_remove(value, path, constant.clone());
                 }
             }
-            Step::Clear { path, when } => {
-                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
-                    set_or_remove(value, path, Value::Null);
-                }
-            }
             Step::Keep { path, when } => {
-                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
+                if step_applies(when, value, old) {
                     let kept = old.and_then(|old| path.iter().try_fold(old, |v, s| v.get(s))).unwrap_or(&NULL).clone();
                     set_or_remove(value, path, kept);
                 }
@@ -116,7 +106,7 @@ impl Prepare {
             update: steps("prepare/update", &doc.update)?,
             status_update: steps("prepare/statusUpdate", &doc.status_update)?,
             changes: subresources.iter().filter_map(changes).collect(),
-            others: subresources
+            subresource_steps: subresources
                 .iter()
                 .filter(|one| !one.prepare.is_empty())
                 .map(|one| Ok((Str::from(&one.name), steps(&format!("subresource {}", one.name), &one.prepare)?)))
@@ -139,7 +129,7 @@ impl Prepare {
             Subresource::None => &self.update,
             Subresource::Status => &self.status_update,
             Subresource::Other(name) => {
-                let own = self.others.iter().find(|(one, _)| one == name);
+                let own = self.subresource_steps.iter().find(|(one, _)| one == name);
                 own.map_or(&[], |(_, steps)| steps.as_slice())
             }
         };
@@ -167,10 +157,8 @@ impl Prepare {
 
 /// The top-level fields other than apiVersion, kind and metadata.
 fn non_metadata_fields(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
-    let mut fields: Vec<_> = object.as_map().into_iter().flatten().collect();
-    fields.retain(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
-    fields.sort_by_key(|(name, _)| *name);
-    fields.into_iter()
+    let fields = object.as_map().map(Map::sorted_entries).unwrap_or_default();
+    fields.into_iter().filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"))
 }
 
 /// Resets the status to Go's zero value.

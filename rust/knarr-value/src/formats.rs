@@ -40,7 +40,7 @@ pub const FORMATS: &[(&str, Format)] = &[
     ("noBacksteps", validate_no_backsteps),
     ("nonReservedPath", validate_non_reserved_path),
     ("absolutePath", validate_absolute_path),
-    ("httpPathAbsolute", validate_absolute_http_path),
+    ("httpPathAbsolute", validate_absolute_path),
     ("sysctl", validate_sysctl_name),
     ("conditionReason", validate_condition_reason),
 ];
@@ -49,22 +49,14 @@ fn max_len_error(n: usize) -> String {
     format!("must be no more than {n} characters")
 }
 
+/// Starts a list of messages with the length error, if the value is longer than `max` bytes.
+fn check_length(value: &str, max: usize) -> Vec<String> {
+    if value.len() > max { vec![max_len_error(max)] } else { Vec::new() }
+}
+
 fn regex_error(message: &str, expression: &str, examples: &[&str]) -> String {
-    let mut out = String::from(message);
-    if examples.is_empty() {
-        return format!("{out} (regex used for validation is '{expression}')");
-    }
-    out.push_str(" (e.g. ");
-    for (index, example) in examples.iter().enumerate() {
-        if index > 0 {
-            out.push_str(" or ");
-        }
-        out.push('\'');
-        out.push_str(example);
-        out.push_str("', ");
-    }
-    out.push_str(&format!("regex used for validation is '{expression}')"));
-    out
+    let examples = examples.join("',  or '");
+    format!("{message} (e.g. '{examples}', regex used for validation is '{expression}')")
 }
 
 fn is_lower_alnum(b: u8) -> bool {
@@ -92,10 +84,7 @@ fn is_qualified(text: &str) -> bool {
 }
 
 pub fn validate_dns1123_label(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 63 {
-        out.push(max_len_error(63));
-    }
+    let mut out = check_length(value, 63);
     if !is_label(value.as_bytes()) {
         if is_subdomain(value) {
             out.push("must not contain dots".into());
@@ -111,10 +100,7 @@ pub fn validate_dns1123_label(value: &str) -> Vec<String> {
 }
 
 pub fn validate_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 253 {
-        out.push(max_len_error(253));
-    }
+    let mut out = check_length(value, 253);
     if !is_subdomain(value) {
         out.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
@@ -127,10 +113,7 @@ pub fn validate_dns1123_subdomain(value: &str) -> Vec<String> {
 
 pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
     const LABEL: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
-    let mut out = Vec::new();
-    if value.len() > 253 {
-        out.push(max_len_error(253));
-    }
+    let mut out = check_length(value, 253);
     let one = |part: &[u8]| matches_name_pattern(part.strip_prefix(b"_").unwrap_or(part), is_lower_alnum, b"-_");
     if !value.as_bytes().split(|b| *b == b'.').all(one) {
         out.push(regex_error(
@@ -143,10 +126,7 @@ pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
 }
 
 pub fn validate_dns1035_label(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 63 {
-        out.push(max_len_error(63));
-    }
+    let mut out = check_length(value, 63);
     if !(is_label(value.as_bytes()) && value.as_bytes()[0].is_ascii_lowercase()) {
         out.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
@@ -158,10 +138,7 @@ pub fn validate_dns1035_label(value: &str) -> Vec<String> {
 }
 
 fn validate_wildcard_subdomain(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 253 {
-        out.push(max_len_error(253));
-    }
+    let mut out = check_length(value, 253);
     if !value.strip_prefix("*.").is_some_and(is_subdomain) {
         out.push(regex_error(
             "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character",
@@ -209,10 +186,7 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
 }
 
 pub fn validate_label_value(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 63 {
-        out.push(max_len_error(63));
-    }
+    let mut out = check_length(value, 63);
     if !value.is_empty() && !is_qualified(value) {
         out.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
@@ -260,7 +234,7 @@ fn validate_env_var_name(value: &str) -> Vec<String> {
     out
 }
 
-fn validate_relaxed_env_var_name(value: &str) -> Vec<String> {
+pub fn validate_relaxed_env_var_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.is_empty() {
         out.push("environment variable name must be non-empty".into());
@@ -274,10 +248,7 @@ fn validate_relaxed_env_var_name(value: &str) -> Vec<String> {
 }
 
 fn validate_config_map_key(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 253 {
-        out.push(max_len_error(253));
-    }
+    let mut out = check_length(value, 253);
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_')) {
         out.push(regex_error(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
@@ -289,11 +260,8 @@ fn validate_config_map_key(value: &str) -> Vec<String> {
     out
 }
 
-fn validate_port_name(value: &str) -> Vec<String> {
-    let mut out = Vec::new();
-    if value.len() > 15 {
-        out.push(max_len_error(15));
-    }
+pub fn validate_port_name(value: &str) -> Vec<String> {
+    let mut out = check_length(value, 15);
     if value.is_empty() || !value.bytes().all(|b| is_lower_alnum(b) || b == b'-') {
         out.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".into());
     }
@@ -309,7 +277,7 @@ fn validate_port_name(value: &str) -> Vec<String> {
     out
 }
 
-fn validate_http_header_name(value: &str) -> Vec<String> {
+pub fn validate_http_header_name(value: &str) -> Vec<String> {
     if !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         return Vec::new();
     }
@@ -359,19 +327,13 @@ pub fn parse_ip_sloppy(value: &str) -> Option<std::net::IpAddr> {
 
 const NOT_AN_IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
-fn validate_legacy_ip(value: &str) -> Vec<String> {
+pub fn validate_legacy_ip(value: &str) -> Vec<String> {
     if parse_ip_sloppy(value).is_some() { Vec::new() } else { vec![NOT_AN_IP.into()] }
 }
 
 /// Formats an IP address like Go, which prints an IPv4-mapped address as IPv4.
 pub fn canonical_ip(ip: std::net::IpAddr) -> String {
-    match ip {
-        std::net::IpAddr::V6(v6) => match v6.to_ipv4_mapped() {
-            Some(v4) => v4.to_string(),
-            None => v6.to_string(),
-        },
-        v4 => v4.to_string(),
-    }
+    ip.to_canonical().to_string()
 }
 
 pub fn validate_canonical_ip(value: &str) -> Vec<String> {
@@ -391,7 +353,7 @@ pub fn validate_canonical_ip(value: &str) -> Vec<String> {
     }
 }
 
-fn validate_cidr(value: &str) -> Vec<String> {
+pub fn validate_cidr(value: &str) -> Vec<String> {
     let good = value.split_once('/').is_some_and(|(address, bits)| {
         let max = match parse_ip_sloppy(address) {
             Some(std::net::IpAddr::V4(_)) => 32,
@@ -440,7 +402,7 @@ fn validate_no_backsteps(value: &str) -> Vec<String> {
     if value.split('/').any(|part| part == "..") { vec!["must not contain '..'".into()] } else { Vec::new() }
 }
 
-fn validate_local_descending_path(value: &str) -> Vec<String> {
+pub fn validate_local_descending_path(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.starts_with('/') {
         out.push("must be a relative path".into());
@@ -449,7 +411,7 @@ fn validate_local_descending_path(value: &str) -> Vec<String> {
     out
 }
 
-fn validate_non_reserved_path(value: &str) -> Vec<String> {
+pub fn validate_non_reserved_path(value: &str) -> Vec<String> {
     let mut out = validate_local_descending_path(value);
     if value.starts_with("..") && !value.starts_with("../") {
         out.push("must not start with '..'".into());
@@ -461,17 +423,10 @@ fn validate_absolute_path(value: &str) -> Vec<String> {
     if value.starts_with('/') { Vec::new() } else { vec!["must be an absolute path".into()] }
 }
 
-fn validate_absolute_http_path(value: &str) -> Vec<String> {
-    if value.starts_with('/') { Vec::new() } else { vec!["must be an absolute path".into()] }
-}
-
 fn validate_sysctl_name(value: &str) -> Vec<String> {
     const SEGMENT: &str = "[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let one = |part: &[u8]| matches_name_pattern(part, is_lower_alnum, b"-_");
-    let mut out = Vec::new();
-    if value.len() > 253 {
-        out.push(max_len_error(253));
-    }
+    let mut out = check_length(value, 253);
     let good = value.split('/').all(|part| part.as_bytes().split(|b| *b == b'.').all(one));
     if !good {
         out.push(format!("must have at most 253 characters and match regex ^({SEGMENT}[\\./])*{SEGMENT}$"));

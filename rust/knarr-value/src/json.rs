@@ -10,6 +10,7 @@ mod read;
 mod write;
 
 use crate::{Error, Value};
+pub use write::{write_f64, write_str};
 
 /// The maximum nesting of objects and arrays. Kubernetes' own decoder stops at 10,000, which no schema reaches. The
 /// deepest are the JSONSchemaProps of a CustomResourceDefinition, with two levels per property. The limit protects the
@@ -79,12 +80,12 @@ pub(crate) fn parse_stored(text: &str) -> Result<Value, Error> {
     Ok(read::Reader::for_stored_object(text).read_document().map_err(|error| *error)?.value)
 }
 
-/// [`parse_stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
+/// Parses a stored object, but skips metadata.managedFields. This saves a quarter of the time for a typical Pod.
 pub(crate) fn parse_without_managed_fields(text: &str) -> Result<Value, Error> {
     Ok(read::Reader::for_stored_object(text).skip_managed_fields().read_document().map_err(|error| *error)?.value)
 }
 
-/// [`parse`] for callers that ignore duplicates.
+/// Parses a document, ignoring duplicate keys.
 pub fn from_slice(input: &[u8]) -> Result<Value, Error> {
     Ok(parse(input)?.value)
 }
@@ -97,21 +98,11 @@ pub fn write(value: &Value, out: &mut Vec<u8>) {
     write::write_value(value, out);
 }
 
-/// [`write`] into a new buffer.
+/// Encodes a value as compact JSON in a new buffer.
 pub fn to_vec(value: &Value) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     write(value, &mut out);
     out
-}
-
-/// Appends a string in quotes, escaped as in [`write`].
-pub fn write_str(text: &str, out: &mut Vec<u8>) {
-    write::write_string(text, out);
-}
-
-/// Appends a number in encoding/json's format for a float64.
-pub fn write_f64(number: f64, out: &mut Vec<u8>) {
-    write::write_float(number, out);
 }
 
 /// Appends a JSON text indented by `indent` spaces per level, like Go's `json.MarshalIndent(v, "", "    ")` with 4.

@@ -195,13 +195,8 @@ impl Map {
 
     /// Keeps the entries for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut Value) -> bool) {
-        match &mut self.0 {
-            Repr::Small(entries) => entries.retain_mut(|(k, v)| keep(k, v)),
-            Repr::Large(large) => {
-                large.entries.retain_mut(|(k, v)| keep(k, v));
-                large.reindex();
-            }
-        }
+        self.entries_mut().retain_mut(|(k, v)| keep(k, v));
+        self.reindex();
     }
 
     pub fn clear(&mut self) {
@@ -229,15 +224,28 @@ impl Map {
     }
 
     /// Sorts the entries by the `rank` of their keys; equal ranks keep their order.
-    pub fn sort_by_key<K: Ord>(&mut self, mut rank: impl FnMut(&str) -> K) {
-        self.entries_mut().sort_by_key(|(key, _)| rank(key));
-        self.reindex();
+    pub fn sort_by_key(&mut self, rank: impl Fn(&str) -> usize) {
+        // The inner function is not generic, so the sort is compiled only once.
+        fn sort(map: &mut Map, rank: &dyn Fn(&str) -> usize) {
+            map.entries_mut().sort_by_key(|(key, _)| rank(key));
+            map.reindex();
+        }
+        sort(self, &rank);
     }
 
     /// Sorts the entries by key, bytewise.
     pub fn sort_keys(&mut self) {
-        self.entries_mut().sort_by(|a, b| a.0.as_str().cmp(b.0.as_str()));
-        self.reindex();
+        if !self.keys().is_sorted() {
+            self.entries_mut().sort_by(|a, b| a.0.as_str().cmp(b.0.as_str()));
+            self.reindex();
+        }
+    }
+
+    /// Returns the entries sorted by key, without changing the map.
+    pub fn sorted_entries(&self) -> Vec<(&Str, &Value)> {
+        let mut entries: Vec<_> = self.iter().collect();
+        entries.sort_unstable_by_key(|(key, _)| key.as_str());
+        entries
     }
 
     fn reindex(&mut self) {
@@ -273,7 +281,7 @@ impl Map {
 }
 
 /// Entries in insertion order.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Iter<'a>(std::slice::Iter<'a, (Str, Value)>);
 
 impl<'a> Iterator for Iter<'a> {
@@ -376,7 +384,7 @@ mod tests {
                         prop_assert_eq!(before, expected.map(Value::Int));
                     }
                     5 => {
-                        map.sort_by_key(|k| std::cmp::Reverse(k.len()));
+                        map.sort_by_key(|k| usize::MAX - k.len());
                         model.sort_by_key(|(k, _)| std::cmp::Reverse(k.len()));
                     }
                     2 => prop_assert_eq!(map.remove(&key), model_remove(&mut model, &key).map(Value::Int)),

@@ -46,8 +46,8 @@ pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
 
 /// Returns the syntax error that Go would report, with Go's text where possible.
 pub fn syntax_error(pattern: &str) -> Option<String> {
-    if let Some(said) = go_only_error(pattern) {
-        return Some(format!("error parsing regexp: {said}"));
+    if let Some(message) = go_only_error(pattern) {
+        return Some(format!("error parsing regexp: {message}"));
     }
     let translated = translate(pattern);
     let regex::Error::Syntax(why) = RegexBuilder::new(&translated).size_limit(0).build().err()? else { return None };
@@ -59,7 +59,7 @@ pub fn syntax_error(pattern: &str) -> Option<String> {
     };
     let from = |part: &str| pattern.find(part).map_or(pattern, |at| &pattern[at..]);
     let end = |at: &str, count: usize| at.chars().take(count).collect::<String>();
-    let said = match why.as_str() {
+    let message = match why.as_str() {
         why if why.contains("unclosed character class") => format!("missing closing ]: `{}`", from("[")),
         why if why.contains("unclosed group") => format!("missing closing ): `{pattern}`"),
         why if why.contains("unopened group") => format!("unexpected ): `{pattern}`"),
@@ -73,7 +73,7 @@ pub fn syntax_error(pattern: &str) -> Option<String> {
         }
         why => why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
     };
-    Some(format!("error parsing regexp: {said}"))
+    Some(format!("error parsing regexp: {message}"))
 }
 
 /// Finds syntax that only Go rejects: nested repetition operators, counts above 1,000, and unknown escapes.
@@ -181,10 +181,7 @@ pub fn translate(pattern: &str) -> String {
                 out.push_str("-\\-");
                 at += 1;
             }
-            '&' | '~' if in_class => {
-                out.push('\\');
-                out.push(c);
-            }
+            '&' | '~' if in_class => out.extend(['\\', c]),
             '{' if !in_class && !is_repetition(&chars[at..]) => out.push_str("\\{"),
             c => out.push(c),
         }
@@ -213,15 +210,15 @@ fn translate_escape(chars: &[char], at: usize, in_class: bool, out: &mut String)
         out.push('\\');
         return at;
     };
-    let of = |c: char| match c.to_ascii_lowercase() {
+    let class_members = |c: char| match c.to_ascii_lowercase() {
         'd' => "0-9",
         'w' => "0-9A-Za-z_",
         _ => "\\t\\n\\f\\r ",
     };
     match c {
-        'd' | 'w' | 's' if in_class => out.push_str(of(c)),
-        'd' | 'w' | 's' => out.push_str(&format!("[{}]", of(c))),
-        'D' | 'W' | 'S' => out.push_str(&format!("[^{}]", of(c))),
+        'd' | 'w' | 's' if in_class => out.push_str(class_members(c)),
+        'd' | 'w' | 's' => out.push_str(&format!("[{}]", class_members(c))),
+        'D' | 'W' | 'S' => out.push_str(&format!("[^{}]", class_members(c))),
         'b' | 'B' if !in_class => out.push_str(&format!("(?-u:\\{c})")),
         'Q' => {
             let rest = &chars[at + 1..];
@@ -237,25 +234,13 @@ fn translate_escape(chars: &[char], at: usize, in_class: bool, out: &mut String)
         'p' | 'P' | 'x' if chars.get(at + 1) == Some(&'{') => {
             let end = chars[at..].iter().position(|&c| c == '}').map_or(chars.len(), |length| at + length + 1);
             let is_negated = c != 'x' && chars.get(at + 2) == Some(&'^');
-            out.extend([
-                '\\',
-                if !is_negated {
-                    c
-                } else if c == 'p' {
-                    'P'
-                } else {
-                    'p'
-                },
-                '{',
-            ]);
+            let opposite = if c == 'p' { 'P' } else { 'p' };
+            out.extend(['\\', if is_negated { opposite } else { c }, '{']);
             out.extend(&chars[at + 2 + usize::from(is_negated)..end]);
             return end;
         }
         '<' | '>' => out.push(c),
-        c => {
-            out.push('\\');
-            out.push(c);
-        }
+        c => out.extend(['\\', c]),
     }
     at + 1
 }

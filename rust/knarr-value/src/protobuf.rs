@@ -50,7 +50,7 @@ pub fn decode(types: &TypeTable, id: TypeId, bytes: &[u8]) -> Result<Value> {
     decode_with(types, id, bytes, UnknownFields::Refuse)
 }
 
-/// [`decode`], with a choice for unknown fields.
+/// Decodes a message like [`decode`], but lets the caller choose how unknown fields are handled.
 pub fn decode_with(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: UnknownFields) -> Result<Value> {
     read::decode_message(types, id, bytes, unknown)
 }

@@ -114,7 +114,7 @@ fn saturate(nanos: i128) -> i128 {
     nanos.clamp(-NANOS_MAX, NANOS_MAX)
 }
 
-/// `digits` (without sign) times 2^`binary` times 10^`decimal`, in nanos, rounded away from zero, saturating.
+/// Computes `digits` * 2^`binary` * 10^`decimal` in nanos. The result is rounded up, and saturates.
 fn scale_to_nanos(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -> i128 {
     // Process digits until i128 is nearly full. After more than 36 digits, the rest only affects the exponent, but a
     // non-zero digit still rounds up.
@@ -240,7 +240,7 @@ impl Quantity {
         self.div_away_from_zero(NANOS)
     }
 
-    /// [`Quantity::as_i64_ceil`], for memory.
+    /// Returns an amount of memory in whole bytes, rounded away from zero.
     pub fn as_bytes_ceil(&self) -> i64 {
         self.div_away_from_zero(NANOS)
     }

@@ -30,7 +30,7 @@ const FINALIZERS: u8 = 2;
 pub struct Header {
     /// The version of the kind in which the object is stored; empty if it is not recorded.
     pub version: Str,
-    /// See [`uid_bytes`].
+    /// The object's uid, packed by [`uid_bytes`].
     pub uid: [u8; 16],
     pub labels: Vec<(Str, Str)>,
     pub owners: Vec<[u8; 16]>,
@@ -38,9 +38,9 @@ pub struct Header {
     pub fields: Vec<(Str, Str)>,
     /// Offset of the revision inside the JSON part.
     pub hole: u32,
-    /// metadata.deletionTimestamp is set.
+    /// Whether metadata.deletionTimestamp is set.
     pub deleting: bool,
-    /// metadata.finalizers is not empty.
+    /// Whether the object has finalizers.
     pub finalizers: bool,
 }
 
@@ -280,7 +280,7 @@ impl<'a> StoredRef<'a> {
     }
 }
 
-/// [`to_value`] without metadata.managedFields, which often make up half of an object.
+/// Decodes a record like [`to_value`], but skips metadata.managedFields, which often make up half of an object.
 pub fn to_value_without_managed_fields(bytes: &[u8], revision: impl Display) -> Result<Value> {
     let text = decode(bytes)?.to_json(revision);
     let text = std::str::from_utf8(&text).map_err(|_| Error::Stored("not UTF-8"))?;

@@ -1,8 +1,7 @@
 //! The type table: the JSON and protobuf encoding of every API type, as data.
 //!
 //! `python -m tools generate schema` generates the committed table (`python/knarr/api/_tables/types.json.zz`, zlib over
-//! JSON) from Kubernetes' Go sources; `tools/gen_schema` describes its format. A kind with its own schema
-//! (CustomResourceDefinition) adds its types with [`TypeTable::extend`]. Type names are those of OpenAPI:
+//! JSON) from Kubernetes' Go sources; `tools/gen_schema` describes its format. Type names are those of OpenAPI:
 //! `io.k8s.api.core.v1.Pod`.
 //!
 //! Three properties of a field in Go determine its canonical JSON and its protobuf encoding:
@@ -21,9 +20,8 @@ mod load;
 
 use crate::{Error, Map, Result, Str, Value};
 use hashbrown::HashMap;
-use std::sync::Arc;
 
-/// The position of a type in a [`TypeTable`] and in every table that extends it.
+/// The position of a type in a [`TypeTable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TypeId(pub u32);
 
@@ -102,7 +100,7 @@ pub struct Field {
     pub elide_zero: bool,
     /// A pointer in Go: absent and zero are different.
     pub pointer: bool,
-    /// Canonical JSON contains this field even if it was not set: see [`TypeTable::zero`].
+    /// Canonical JSON contains this field even if it was not set: see [`TypeTable::zero_value`].
     pub always: bool,
     /// Whether this is a list with a named Go type (`Verbs`), which protobuf wraps in a message with `items`.
     pub wrapped: bool,
@@ -167,12 +165,6 @@ pub struct Type {
 }
 
 impl Type {
-    pub fn new(name: impl Into<Str>, fields: Vec<Field>) -> Self {
-        let mut t = Type { name: name.into(), fields, ..Type::default() };
-        t.index_fields();
-        t
-    }
-
     fn index_fields(&mut self) {
         self.positions = self.fields.iter().enumerate().map(|(i, f)| (f.name.clone(), i as u32)).collect();
     }
@@ -187,11 +179,9 @@ impl Type {
     }
 }
 
-/// All known types. A table may extend another one, whose ids remain valid.
+/// All known types. Custom kinds have schemas instead.
 #[derive(Clone, Debug, Default)]
 pub struct TypeTable {
-    base: Option<Arc<TypeTable>>,
-    base_len: u32,
     types: Vec<Type>,
     names: HashMap<Str, TypeId, foldhash::quality::FixedState>,
 }
@@ -204,12 +194,11 @@ impl TypeTable {
         load::parse_table(bytes)
     }
 
-    fn build(base: Option<Arc<TypeTable>>, types: Vec<Type>) -> Result<Self> {
-        let base_len = base.as_ref().map_or(0, |b| b.len() as u32);
-        let mut table = TypeTable { base, base_len, types, names: HashMap::default() };
+    fn build(types: Vec<Type>) -> Result<Self> {
+        let mut table = TypeTable { types, names: HashMap::default() };
         for (i, t) in table.types.iter_mut().enumerate() {
             t.index_fields();
-            if table.names.insert(t.name.clone(), TypeId(base_len + i as u32)).is_some() {
+            if table.names.insert(t.name.clone(), TypeId(i as u32)).is_some() {
                 return Err(Error::Table(format!("type {} twice", t.name)));
             }
         }
@@ -244,14 +233,8 @@ impl TypeTable {
         Ok(())
     }
 
-    /// Returns a new table with additional types, which may refer to each other. The i-th gets `TypeId(self.len() +
-    /// i)`. A new type shadows an existing type of the same name.
-    pub fn extend(self: &Arc<Self>, types: Vec<Type>) -> Result<TypeTable> {
-        TypeTable::build(Some(Arc::clone(self)), types)
-    }
-
     pub fn len(&self) -> usize {
-        self.base_len as usize + self.types.len()
+        self.types.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -260,60 +243,40 @@ impl TypeTable {
 
     /// Looks up a type by its name, such as `io.k8s.api.core.v1.Pod`.
     pub fn id(&self, name: &str) -> Option<TypeId> {
-        self.names.get(name).copied().or_else(|| self.base.as_ref()?.id(name))
+        self.names.get(name).copied()
     }
 
     /// The type of a kind: `kind("apps", "v1", "Deployment")`; the core group is "".
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
-        let own = self.types.iter().position(|t| t.kinds.iter().any(|k| k.0 == group && k.1 == version && k.2 == kind));
-        match own {
-            Some(i) => Some(TypeId(self.base_len + i as u32)),
-            None => self.base.as_ref()?.kind(group, version, kind),
-        }
+        let found = self.iter().find(|(_, t)| t.kinds.iter().any(|k| k.0 == group && k.1 == version && k.2 == kind));
+        found.map(|(id, _)| id)
     }
 
     /// Returns a type by its id. Panics if the id is not in this table.
     pub fn get(&self, id: TypeId) -> &Type {
-        match id.0.checked_sub(self.base_len) {
-            Some(i) => &self.types[i as usize],
-            None => {
-                self.base.as_ref().map(|b| b.get(id)).unwrap_or_else(|| unreachable!("base_len is 0 without a base"))
-            }
-        }
+        &self.types[id.0 as usize]
     }
 
     /// All types in order of their ids.
-    pub fn iter(&self) -> Box<dyn Iterator<Item = (TypeId, &Type)> + '_> {
-        let own = self.types.iter().enumerate().map(|(i, t)| (TypeId(self.base_len + i as u32), t));
-        match &self.base {
-            Some(base) => Box::new(base.iter().chain(own)),
-            None => Box::new(own),
-        }
+    pub fn iter(&self) -> impl Iterator<Item = (TypeId, &Type)> {
+        self.types.iter().enumerate().map(|(i, t)| (TypeId(i as u32), t))
     }
 
     /// Returns the zero value that canonical JSON has for a missing `always` field: `""`, 0, false, null, or a struct
     /// of zero values.
     pub fn zero_value(&self, field: &Field) -> Value {
-        if field.pointer {
-            return Value::Null;
-        }
-        match &field.shape {
+        if field.pointer { Value::Null } else { self.zero_of_shape(&field.shape) }
+    }
+
+    /// Returns Go's zero value for a shape that is not behind a pointer.
+    pub fn zero_of_shape(&self, shape: &Shape) -> Value {
+        match shape {
             Shape::Str => Value::from(""),
             Shape::Int32 | Shape::Int64 | Shape::Double | Shape::IntOrString => Value::Int(0),
             Shape::Bool => Value::Bool(false),
             Shape::Quantity => Value::from("0"),
             Shape::Struct(id) => Value::Map(self.zero_struct(*id)),
-            Shape::Bytes
-            | Shape::Time
-            | Shape::MicroTime
-            | Shape::Fields
-            | Shape::Raw
-            | Shape::Any
-            | Shape::OrBool(_)
-            | Shape::OrList(_)
-            | Shape::OrStrings(_)
-            | Shape::List(_)
-            | Shape::Map(_) => Value::Null,
+            _ => Value::Null,
         }
     }
 

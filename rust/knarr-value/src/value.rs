@@ -1,5 +1,6 @@
 //! [`Value`]: the result of parsing a JSON, YAML or protobuf document.
 
+use crate::map::Iter;
 use crate::{Map, Str};
 
 /// A JSON value. Integers are exact within i64. A number with a fraction, an exponent, or outside of i64 is a `Float`,
@@ -68,6 +69,7 @@ impl Value {
     }
 
     /// Whether the value is null, "", [] or {}. Unlike for Go's omitempty, 0 and false are not empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         match self {
             Value::Null => true,
@@ -109,6 +111,23 @@ impl Value {
     /// The string at a path; "" if there is none.
     pub fn str_at(&self, path: &[&str]) -> &str {
         self.path(path).and_then(Value::as_str).unwrap_or("")
+    }
+
+    /// The list at a path; empty if there is none.
+    pub fn list_at(&self, path: &[&str]) -> &[Value] {
+        self.path(path).map_or(&[], Value::items)
+    }
+
+    /// The items of a list; empty for other values.
+    #[inline]
+    pub fn items(&self) -> &[Value] {
+        if let Value::List(items) = self { items } else { &[] }
+    }
+
+    /// The entries of a map; empty for other values.
+    #[inline]
+    pub fn entries(&self) -> Iter<'_> {
+        self.as_map().map(Map::iter).unwrap_or_default()
     }
 
     /// Sets the value at a path. Parents that are missing or are not maps become maps.

@@ -58,7 +58,7 @@ pub fn write(value: &Value, out: &mut String) {
     write::write_document(value, out);
 }
 
-/// [`write`] into a new string.
+/// Formats a value as a YAML document in a new string.
 pub fn to_string(value: &Value) -> String {
     let mut out = String::new();
     write(value, &mut out);

@@ -14,8 +14,7 @@ const CUSTOM_DATA: &[u8] = include_bytes!("../../../rust/knarr-cel/testdata/data
 
 static CUSTOM: LazyLock<Custom> = LazyLock::new(|| {
     let schema = serde_json::from_slice::<serde_json::Value>(CUSTOM_DATA).unwrap()["schema"].take();
-    Custom::build(&CustomDoc { schema, stored: true, served: true, webhook: None }, "v1", &TYPES, (false, None))
-        .unwrap()
+    Custom::build(&CustomDoc { schema, stored: true, served: true, webhook: None }, "v1", &TYPES, false, None).unwrap()
 });
 
 /// The input is a list of steps in JSON, as in knarr-schema's transcripts: `op`, `manager`, `force`, `body`.

@@ -125,6 +125,11 @@ impl Checker<'_> {
         t
     }
 
+    fn report_undefined_field(&mut self, id: Id, field: &str) -> Type {
+        self.report(id, format!("undefined field '{field}'"));
+        Type::Error
+    }
+
     fn report_undeclared(&mut self, id: Id, name: &str) -> Type {
         self.report(id, format!("undeclared reference to '{name}' (in container '')"));
         Type::Error
@@ -132,13 +137,13 @@ impl Checker<'_> {
 
     /// Returns the type of a variable or type name. A leading dot is ignored, because there are no namespaces.
     fn check_ident(&mut self, id: Id, name: &str) -> Option<Type> {
-        let plain = name.strip_prefix('.').unwrap_or(name);
-        if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == plain).cloned() {
+        let bare_name = name.strip_prefix('.').unwrap_or(name);
+        if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == bare_name).cloned() {
             self.ast.replace(id, Node::Ident(name));
             return Some(t);
         }
-        let named = signatures::type_by_name(plain)?;
-        self.ast.replace(id, Node::TypeName(plain.into()));
+        let named = signatures::type_by_name(bare_name)?;
+        self.ast.replace(id, Node::TypeName(bare_name.into()));
         Some(Type::Type(Some(named.into())))
     }
 
@@ -166,17 +171,11 @@ impl Checker<'_> {
             Type::Map(pair) => pair.1.clone(),
             Type::Object(name, decl) => match decl.field(field) {
                 Some(found) => found.decl.to_cel_type(&format!("{name}.{field}")),
-                None => {
-                    self.report(id, format!("undefined field '{field}'"));
-                    Type::Error
-                }
+                None => self.report_undefined_field(id, field),
             },
             Type::Struct(object) => match object.fields.iter().find(|(name, _)| name == field) {
                 Some((_, t)) => t.clone(),
-                None => {
-                    self.report(id, format!("undefined field '{field}'"));
-                    Type::Error
-                }
+                None => self.report_undefined_field(id, field),
             },
             Type::Library(name) if name.starts_with("kubernetes.") => {
                 self.report(id, format!("unexpected failed resolution of '{name}'"));
@@ -207,10 +206,10 @@ impl Checker<'_> {
         for arg in args {
             self.check(*arg);
         }
-        let plain = function.strip_prefix('.').unwrap_or(function);
+        let bare_name = function.strip_prefix('.').unwrap_or(function);
         let Some(target) = target else {
-            return match signatures::find_overloads(plain) {
-                Some(overloads) => self.resolve_overload(id, plain, overloads, None, args),
+            return match signatures::find_overloads(bare_name) {
+                Some(overloads) => self.resolve_overload(id, bare_name, overloads, None, args),
                 None => self.report_undeclared(id, function),
             };
         };

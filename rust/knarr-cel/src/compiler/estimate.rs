@@ -3,13 +3,10 @@
 
 use crate::compiler::check::TypeInfo;
 use crate::compiler::types::Type;
-use crate::library::signatures::CostRule;
+use crate::library::signatures::{CostRule, READ_COST, REGEX_COST};
 use crate::schema::{Decl, Kind};
 use crate::syntax::ast::{Ast, Fold, Id, Literal, MacroForm, Node};
 use knarr_value::Str;
-
-const READ_COST: f64 = 0.1;
-const REGEX_COST: f64 = 0.25;
 
 /// The lower and upper bound of a size or a cost. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -249,14 +246,14 @@ impl Estimator<'_> {
             .collect();
         let of_args = costs.iter().fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
         let of_target = target.map_or(Range::exactly(0), |target| self.estimate_cost(target));
-        let mut prices: Vec<CostRule> = self.checked.overloads(id).iter().map(|o| o.price).collect();
+        let mut rules: Vec<CostRule> = self.checked.overloads(id).iter().map(|o| o.rule).collect();
         if function == "_?._" {
-            prices.push(CostRule::Unit);
+            rules.push(CostRule::Unit);
         }
         let mut cost = Range { min: u64::MAX, max: 0 };
         let mut size: Option<Range> = None;
-        for price in prices {
-            let (own, result) = match price {
+        for rule in rules {
+            let (own, result) = match rule {
                 CostRule::And | CostRule::Or => (Range { min: costs[0].min, max: of_args.max }, None),
                 CostRule::If => {
                     let result = self.estimate_size(args[1]).union(self.estimate_size(args[2]));
@@ -264,8 +261,8 @@ impl Estimator<'_> {
                         union_entries(self.entry_sizes_of(args[1]), self.entry_sizes_of(args[2]));
                     (costs[0].plus(costs[1].union(costs[2])), Some(result))
                 }
-                price => {
-                    let (own, result) = self.call_cost(id, function, price, target, args);
+                rule => {
+                    let (own, result) = self.call_cost(id, function, rule, target, args);
                     (own.plus(of_args), result)
                 }
             };
@@ -274,7 +271,7 @@ impl Estimator<'_> {
                 (Some(size), Some(result)) => Some(size.union(result)),
                 (size, result) => size.or(result),
             };
-            if matches!(price, CostRule::IndexList | CostRule::IndexMap) {
+            if matches!(rule, CostRule::IndexList | CostRule::IndexMap) {
                 size = self.entry_sizes_of(args[0]).map(|entries| entries.values);
                 self.paths[id.index()] = self.child_path(args[0], PathStep::Items);
             }
@@ -293,7 +290,7 @@ impl Estimator<'_> {
         &mut self,
         id: Id,
         function: &str,
-        price: CostRule,
+        rule: CostRule,
         target: Option<Id>,
         args: &[Id],
     ) -> (Range, Option<Range>) {
@@ -301,7 +298,7 @@ impl Estimator<'_> {
         let (first, second) = (size(0), size(1));
         let of_target = target.map_or(UNKNOWN, |target| self.estimate_size(target));
         let one = Range::exactly(1);
-        match price {
+        match rule {
             CostRule::Equals if function == "_==_" && is_fixed_size(self.checked.type_of(args[0])) => (one, None),
             CostRule::Equals | CostRule::Order => {
                 let max = first.max.min(second.max);
@@ -312,7 +309,7 @@ impl Estimator<'_> {
                 if let Some(entries) = union_entries(self.entry_sizes_of(args[0]), self.entry_sizes_of(args[1])) {
                     self.entries[id.index()] = Some(entries);
                 }
-                (if price == CostRule::Add { one } else { size.scaled(READ_COST) }, Some(size))
+                (if rule == CostRule::Add { one } else { size.scaled(READ_COST) }, Some(size))
             }
             CostRule::InList => (second.scaled(1.0), None),
             CostRule::Affix | CostRule::Parse => (first.scaled(READ_COST), None),

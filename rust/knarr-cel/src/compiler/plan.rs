@@ -37,17 +37,17 @@ pub enum Op {
     Compare {
         sides: OperandPair,
         accept: fn(Ordering) -> bool,
-        price: CostRule,
+        rule: CostRule,
     },
     Arithmetic {
         sides: OperandPair,
         function: BinaryOperator,
-        price: CostRule,
+        rule: CostRule,
     },
     Negate(Box<Op>),
     In {
         sides: OperandPair,
-        price: CostRule,
+        rule: CostRule,
     },
     /// Membership in a constant list.
     InSet(Box<Op>, OwnedMap<'static>),
@@ -55,7 +55,7 @@ pub enum Op {
         name: Str,
         function: Function,
         args: Vec<Op>,
-        price: CostRule,
+        rule: CostRule,
         guard: OverloadGuard,
     },
     /// A call whose second argument is a pattern. A constant pattern is compiled in advance.
@@ -63,7 +63,7 @@ pub enum Op {
         name: Str,
         args: Vec<Op>,
         pattern: Option<Regex>,
-        price: CostRule,
+        rule: CostRule,
         guard: OverloadGuard,
     },
     /// `target.check(verb)`
@@ -142,8 +142,8 @@ impl Planner<'_> {
             Node::Literal(literal) => Op::Constant(literal_value(literal)),
             Node::TypeName(name) => Op::Constant(dispatch::type_value(name)),
             Node::Ident(name) => {
-                let place = self.variables.iter().rposition(|v| v == name);
-                Op::Variable(place.ok_or_else(|| format!("no such attribute(s): {name}"))?)
+                let slot = self.variables.iter().rposition(|v| v == name);
+                Op::Variable(slot.ok_or_else(|| format!("no such attribute(s): {name}"))?)
             }
             Node::Select { operand, field, test } => {
                 let operand = Box::new(self.plan(*operand)?);
@@ -190,7 +190,7 @@ impl Planner<'_> {
     }
 
     fn plan_call(&mut self, id: Id, function: &str, args: &[Id]) -> PlanResult {
-        let price = cost::rule_for(self.checked.overloads(id));
+        let rule = cost::rule_for(self.checked.overloads(id));
         Ok(match function {
             "_&&_" => Op::And(self.plan_all(args)?),
             "_||_" => Op::Or(self.plan_all(args)?),
@@ -201,15 +201,15 @@ impl Planner<'_> {
             "!_" => Op::Not(Box::new(self.plan(args[0])?)),
             "-_" => Op::Negate(Box::new(self.plan(args[0])?)),
             "_==_" | "_!=_" => Op::Equal { sides: self.plan_pair(args)?, negated: function == "_!=_" },
-            "_<_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_lt, price },
-            "_<=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_le, price },
-            "_>_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_gt, price },
-            "_>=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_ge, price },
-            "_+_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::add, price },
-            "_-_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::subtract, price },
-            "_*_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::multiply, price },
-            "_/_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::divide, price },
-            "_%_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::modulo, price },
+            "_<_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_lt, rule },
+            "_<=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_le, rule },
+            "_>_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_gt, rule },
+            "_>=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_ge, rule },
+            "_+_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::add, rule },
+            "_-_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::subtract, rule },
+            "_*_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::multiply, rule },
+            "_/_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::divide, rule },
+            "_%_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::modulo, rule },
             "_[_]" => Op::Index(self.plan_pair(args)?),
             "_[?_]" => Op::OptionalIndex(self.plan_pair(args)?),
             "_?._" => match self.ast.node(args[1]) {
@@ -220,14 +220,14 @@ impl Planner<'_> {
                 let sides = self.plan_pair(args)?;
                 match &sides.1 {
                     // An empty list contains nothing, so the value is not evaluated.
-                    Op::Constant(Val::List(list)) if price == CostRule::InList && list.is_empty() => {
+                    Op::Constant(Val::List(list)) if rule == CostRule::InList && list.is_empty() => {
                         Op::Constant(Val::Bool(false))
                     }
-                    Op::Constant(Val::List(list)) if price == CostRule::InList => match dispatch::constant_set(list) {
+                    Op::Constant(Val::List(list)) if rule == CostRule::InList => match dispatch::constant_set(list) {
                         Some(set) => Op::InSet(Box::new(sides.0), set),
-                        None => Op::In { sides, price },
+                        None => Op::In { sides, rule },
                     },
-                    _ => Op::In { sides, price },
+                    _ => Op::In { sides, rule },
                 }
             }
             "or" | "orValue" => Op::Otherwise { sides: self.plan_pair(args)?, value: function == "orValue" },
@@ -236,7 +236,7 @@ impl Planner<'_> {
                 let of = self.checked.type_of(id).name().to_owned();
                 Op::Sum { list: Box::new(self.plan(args[0])?), of, guard: self.overload_guard(id, args) }
             }
-            "matches" | "find" | "findAll" => self.plan_regex(id, function, args, price)?,
+            "matches" | "find" | "findAll" => self.plan_regex(id, function, args, rule)?,
             "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
                 match self.plan(args[0])? {
                     Op::Constant(value) => {
@@ -253,12 +253,12 @@ impl Planner<'_> {
     }
 
     fn plan_function(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
-        let price = cost::rule_for(self.checked.overloads(id));
+        let rule = cost::rule_for(self.checked.overloads(id));
         Op::Call {
             name: function.into(),
             function: dispatch::find_function(function),
             args,
-            price,
+            rule,
             guard: self.overload_guard(id, ids),
         }
     }
@@ -272,14 +272,14 @@ impl Planner<'_> {
         ids.iter().map(|id| self.plan(*id)).collect()
     }
 
-    fn plan_regex(&mut self, id: Id, function: &str, args: &[Id], price: CostRule) -> PlanResult {
+    fn plan_regex(&mut self, id: Id, function: &str, args: &[Id], rule: CostRule) -> PlanResult {
         let guard = self.overload_guard(id, args);
         let args = self.plan_all(args)?;
         let pattern = match &args[1] {
             Op::Constant(Val::Str(pattern)) => Some(compile(pattern, COMPILED_BYTES_MAX)?),
             _ => None,
         };
-        Ok(Op::Regex { name: function.into(), args, pattern, price, guard })
+        Ok(Op::Regex { name: function.into(), args, pattern, rule, guard })
     }
 
     /// Recognizes the binding that `optMap` or `optFlatMap` expands to.

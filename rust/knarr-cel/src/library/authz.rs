@@ -9,8 +9,8 @@ use knarr_value::formats;
 fn as_authz_value<'v>(value: &'v Val<'_>) -> Result<&'v AuthzValue> {
     let Val::Library(library) = value else { return no_overload() };
     match &**library {
-        LibraryValue::Authority(AuthzValue::Missing(name)) => eval_error(format!("no such attribute(s): {name}")),
-        LibraryValue::Authority(authority) => Ok(authority),
+        LibraryValue::Authz(AuthzValue::Missing(name)) => eval_error(format!("no such attribute(s): {name}")),
+        LibraryValue::Authz(receiver) => Ok(receiver),
         _ => no_overload(),
     }
 }
@@ -25,7 +25,7 @@ pub fn unpack_check_call<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some((target, args)) = args.split_first() else { return no_overload() };
-    let made = match (function, as_authz_value(target)?, args) {
+    let result = match (function, as_authz_value(target)?, args) {
         ("allowed", AuthzValue::Decision(decision), []) => return Ok(Val::Bool(decision.allowed)),
         ("reason", AuthzValue::Decision(decision), []) => return Ok(Val::text(decision.reason.as_str())),
         // knarr's authorizer cannot fail, so a decision never has an error.
@@ -41,17 +41,17 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
             let account = Some((namespace.to_string(), name.to_string()));
             AuthzValue::Authorizer(Access { account, ..Access::default() })
         }
-        (_, authority, [Val::Str(text)]) => add_attribute(function, authority, text)?,
+        (_, receiver, [Val::Str(text)]) => add_attribute(function, receiver, text)?,
         _ => return no_overload(),
     };
-    Ok(Val::library(LibraryValue::Authority(made)))
+    Ok(Val::library(LibraryValue::Authz(result)))
 }
 
 /// Adds one attribute to the authorization check.
-fn add_attribute(function: &str, authority: &AuthzValue, text: &str) -> Result<AuthzValue> {
+fn add_attribute(function: &str, receiver: &AuthzValue, text: &str) -> Result<AuthzValue> {
     let given = text.to_owned();
     let empty = text.trim().is_empty();
-    Ok(match (function, authority) {
+    Ok(match (function, receiver) {
         ("path", AuthzValue::Authorizer(_)) if empty => return eval_error("path must not be empty"),
         ("path", AuthzValue::Authorizer(access)) => AuthzValue::Path(Access { path: given, ..access.clone() }),
         ("group", AuthzValue::Authorizer(access)) => AuthzValue::Group(Access { group: given, ..access.clone() }),

@@ -123,7 +123,7 @@ fn parse_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>>
         [Val::Str(text), Val::Bool(loosely)] => (text, *loosely),
         _ => return no_overload(),
     };
-    let value = if name.ends_with("uantity") {
+    let value = if matches!(name, "quantity" | "isQuantity") {
         Quantity::parse(text)
             .map(|q| LibraryValue::Quantity(q, is_integer_quantity(text)))
             .map_err(|why| why.to_string())
@@ -158,10 +158,7 @@ fn is_integer_quantity(text: &str) -> bool {
 
 fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Library(library)) = args.first() else { return no_overload() };
-    let other = match args.get(1) {
-        Some(Val::Library(other)) => Some(&**other),
-        _ => None,
-    };
+    let other = args.get(1).and_then(Val::as_library);
     let order = match (&**library, other) {
         (LibraryValue::Quantity(a, _), Some(LibraryValue::Quantity(b, _))) => Some(a.cmp(b)),
         (LibraryValue::Semver(a), Some(LibraryValue::Semver(b))) => Some(a.cmp(b)),
@@ -185,7 +182,7 @@ fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> 
                 (_, Some(Val::Int(b))) => Some((Quantity::new(*b), true)),
                 _ => None,
             };
-            let both = second.is_some_and(|(b, whole)| (*is_whole || a.is_zero()) && (whole || b.is_zero()));
+            let stays_whole = second.is_some_and(|(b, whole)| (*is_whole || a.is_zero()) && (whole || b.is_zero()));
             Ok(match (name, second) {
                 ("sign", _) => Val::Int(a.as_nanos().signum() as i64),
                 ("asApproximateFloat", _) => Val::Double(a.as_nanos() as f64 / 1e9),
@@ -194,8 +191,8 @@ fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> 
                     Some(whole) => Val::Int(whole),
                     None => return eval_error("cannot convert value to integer"),
                 },
-                ("add", Some((b, _))) => Val::library(LibraryValue::Quantity(a.add(&b), both)),
-                ("sub", Some((b, _))) => Val::library(LibraryValue::Quantity(a.sub(&b), both)),
+                ("add", Some((b, _))) => Val::library(LibraryValue::Quantity(a.add(&b), stays_whole)),
+                ("sub", Some((b, _))) => Val::library(LibraryValue::Quantity(a.sub(&b), stays_whole)),
                 _ => return no_overload(),
             })
         }
@@ -215,11 +212,11 @@ fn call_named_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 fn call_validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let [Val::Library(library), Val::Str(text)] = args else { return no_overload() };
     let LibraryValue::Format(name) = &**library else { return no_overload() };
-    let wrong = named_formats::validate(name, text);
-    if wrong.is_empty() {
+    let messages = named_formats::validate(name, text);
+    if messages.is_empty() {
         return Ok(Val::Optional(None));
     }
-    Ok(Val::some(Val::list(wrong.into_iter().map(Val::text).collect())))
+    Ok(Val::some(Val::list(messages.into_iter().map(Val::text).collect())))
 }
 
 /// Converts a constant list to a set, for `x in [1, 2]`.

@@ -18,7 +18,7 @@ pub fn parse_ip(text: &str) -> Result<IpAddr> {
         _ if zone.is_some() && plain.contains(':') => {
             eval_error(format!("IP address {} with zone value is not allowed", quote(text)))
         }
-        IpAddr::V6(six) if six.to_ipv4_mapped().is_some() => {
+        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {
             eval_error(format!("IPv4-mapped IPv6 address {} is not allowed", quote(text)))
         }
         _ => Ok(ip),
@@ -28,24 +28,24 @@ pub fn parse_ip(text: &str) -> Result<IpAddr> {
 /// Parses an address and its prefix length.
 pub fn parse_cidr(text: &str) -> Result<(IpAddr, u8)> {
     const ERROR_PREFIX: &str = "network address parse error during conversion from string";
-    let wrong = |why: String| {
+    let parse_error = |why: String| {
         let message = format!("{ERROR_PREFIX}: {ERROR_PREFIX}: netip.ParsePrefix({}): {why}", quote(text));
         EvalError::Error(message.into())
     };
-    let (before, bits) = text.rsplit_once('/').ok_or_else(|| wrong("no '/'".to_owned()))?;
-    let ip = parse_address(before).map_err(&wrong)?;
+    let (before, bits) = text.rsplit_once('/').ok_or_else(|| parse_error("no '/'".to_owned()))?;
+    let ip = parse_address(before).map_err(&parse_error)?;
     if before.contains('%') {
-        return Err(wrong("IPv6 zones cannot be present in a prefix".to_owned()));
+        return Err(parse_error("IPv6 zones cannot be present in a prefix".to_owned()));
     }
-    let bad = || wrong(format!("bad bits after slash: {}", quote(bits)));
+    let bad = || parse_error(format!("bad bits after slash: {}", quote(bits)));
     if bits.len() > 1 && !matches!(bits.as_bytes()[0], b'1'..=b'9') {
         return Err(bad());
     }
     let length: i64 = bits.parse().map_err(|_| bad())?;
     let length = u8::try_from(length).ok().filter(|n| *n <= if ip.is_ipv4() { 32 } else { 128 });
-    let length = length.ok_or_else(|| wrong("prefix length out of range".to_owned()))?;
-    if let IpAddr::V6(six) = ip
-        && six.to_ipv4_mapped().is_some()
+    let length = length.ok_or_else(|| parse_error("prefix length out of range".to_owned()))?;
+    if let IpAddr::V6(v6) = ip
+        && v6.to_ipv4_mapped().is_some()
     {
         return eval_error(format!("{ERROR_PREFIX}: IPv4-mapped IPv6 address {} is not allowed", quote(text)));
     }
@@ -169,20 +169,16 @@ fn parse_ipv6(text: &str) -> ParseResult<'_, IpAddr> {
     Ok(IpAddr::V6(Ipv6Addr::from(fields)))
 }
 
-pub fn format_ip(ip: &IpAddr) -> String {
-    ip.to_string()
-}
-
 /// Clears the host bits of an address.
 pub fn clear_host_bits(ip: &IpAddr, bits: u8) -> IpAddr {
     match ip {
-        IpAddr::V4(four) => {
+        IpAddr::V4(v4) => {
             let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
-            IpAddr::V4(Ipv4Addr::from_bits(four.to_bits() & mask))
+            IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits() & mask))
         }
-        IpAddr::V6(six) => {
+        IpAddr::V6(v6) => {
             let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0);
-            IpAddr::V6(Ipv6Addr::from_bits(six.to_bits() & mask))
+            IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & mask))
         }
     }
 }
@@ -193,7 +189,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match (function, args) {
         ("ip", [Val::Str(s)]) => return parse_ip(s).map(ip_value),
         ("isIP", [Val::Str(s)]) => return Ok(Val::Bool(parse_ip(s).is_ok())),
-        ("ip.isCanonical", [Val::Str(s)]) => return Ok(Val::Bool(format_ip(&parse_ip(s)?) == **s)),
+        ("ip.isCanonical", [Val::Str(s)]) => return Ok(Val::Bool(parse_ip(s)?.to_string() == **s)),
         ("cidr", [Val::Str(s)]) => return parse_cidr(s).map(|(ip, bits)| Val::library(LibraryValue::Cidr(ip, bits))),
         ("isCIDR", [Val::Str(s)]) => return Ok(Val::Bool(parse_cidr(s).is_ok())),
         _ => {}
@@ -206,12 +202,9 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
             ("prefixLength", _) => Ok(Val::Int((*bits).into())),
             ("masked", _) => Ok(Val::library(LibraryValue::Cidr(clear_host_bits(network, *bits), *bits))),
             ("containsIP", Some(other)) => {
-                let other = match other {
-                    Val::Str(s) => parse_ip(s)?,
-                    Val::Library(other) => match &**other {
-                        LibraryValue::Ip(other) => *other,
-                        _ => return no_overload(),
-                    },
+                let other = match (other, other.as_library()) {
+                    (Val::Str(s), _) => parse_ip(s)?,
+                    (_, Some(LibraryValue::Ip(other))) => *other,
                     _ => return no_overload(),
                 };
                 Ok(Val::Bool(
@@ -219,12 +212,9 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 ))
             }
             ("containsCIDR", Some(other)) => {
-                let (other, length) = match other {
-                    Val::Str(s) => parse_cidr(s)?,
-                    Val::Library(other) => match &**other {
-                        LibraryValue::Cidr(other, length) => (*other, *length),
-                        _ => return no_overload(),
-                    },
+                let (other, length) = match (other, other.as_library()) {
+                    (Val::Str(s), _) => parse_cidr(s)?,
+                    (_, Some(LibraryValue::Cidr(other, length))) => (*other, *length),
                     _ => return no_overload(),
                 };
                 let inside = length >= *bits && address_bits(&other) == address_bits(network);
@@ -242,8 +232,8 @@ fn address_bits(ip: &IpAddr) -> u8 {
 
 fn call_ip_method<'a>(function: &str, ip: &IpAddr) -> Result<Val<'a>> {
     let (local, local_multicast) = match ip {
-        IpAddr::V4(four) => (four.is_link_local(), four.octets()[..3] == [224, 0, 0]),
-        IpAddr::V6(six) => (six.is_unicast_link_local(), six.segments()[0] & 0xff0f == 0xff02),
+        IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
+        IpAddr::V6(v6) => (v6.is_unicast_link_local(), v6.segments()[0] & 0xff0f == 0xff02),
     };
     Ok(Val::Bool(match function {
         "family" => return Ok(Val::Int(if ip.is_ipv4() { 4 } else { 6 })),

@@ -167,8 +167,8 @@ pub fn to_string(value: &Val<'_>) -> Result<Option<Arc<str>>> {
         Val::Time(t) => formats::format_rfc3339(t).into(),
         Val::Bool(_) | Val::Int(_) | Val::Uint(_) | Val::Double(_) => value.to_string().into(),
         Val::Library(library) => match &**library {
-            LibraryValue::Ip(ip) => crate::library::net::format_ip(ip).into(),
-            LibraryValue::Cidr(ip, bits) => format!("{}/{bits}", crate::library::net::format_ip(ip)).into(),
+            LibraryValue::Ip(ip) => ip.to_string().into(),
+            LibraryValue::Cidr(ip, bits) => format!("{ip}/{bits}").into(),
             _ => return Ok(None),
         },
         _ => return Ok(None),

@@ -3,6 +3,7 @@
 use crate::library::numbers;
 use crate::runtime::memory::{TEXT_BYTES_MAX, check_string_size};
 use crate::runtime::val::{Result, Val, eval_error, format_go_float};
+use knarr_value::quote;
 
 /// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -60,7 +61,7 @@ fn parse_clause(text: &str) -> FormatResult<(Clause, &str)> {
             let end = after.find(|c: char| !c.is_ascii_digit());
             let end = end.ok_or_else(|| wrong("could not find end of precision specifier"))?;
             let precision = after[..end].parse::<usize>().ok().filter(|n| *n <= 1000).ok_or_else(|| {
-                let digits = knarr_value::quote(&after[..end]);
+                let digits = quote(&after[..end]);
                 wrong(&format!(
                     "error while converting precision to integer: strconv.Atoi: parsing {digits}: invalid syntax"
                 ))
@@ -121,7 +122,7 @@ impl OutputSize {
 }
 
 fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
-    let radix = |negative: bool, digits: String| if negative { format!("-{digits}") } else { digits };
+    let with_sign = |negative: bool, digits: String| if negative { format!("-{digits}") } else { digits };
     Ok(match (clause, value) {
         (Clause::Text, value) => format_scalar(value)?,
         (Clause::Decimal, Val::Int(_) | Val::Uint(_)) => value.to_string(),
@@ -134,14 +135,14 @@ fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
             d => format_non_finite(d),
         },
         (Clause::Binary, Val::Bool(b)) => u8::from(*b).to_string(),
-        (Clause::Binary, Val::Int(i)) => radix(*i < 0, format!("{:b}", i.unsigned_abs())),
+        (Clause::Binary, Val::Int(i)) => with_sign(*i < 0, format!("{:b}", i.unsigned_abs())),
         (Clause::Binary, Val::Uint(u)) => format!("{u:b}"),
-        (Clause::Octal, Val::Int(i)) => radix(*i < 0, format!("{:o}", i.unsigned_abs())),
+        (Clause::Octal, Val::Int(i)) => with_sign(*i < 0, format!("{:o}", i.unsigned_abs())),
         (Clause::Octal, Val::Uint(u)) => format!("{u:o}"),
         (Clause::Hex { upper }, value) => {
             let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
             let digits = match value {
-                Val::Int(i) => radix(*i < 0, format!("{:x}", i.unsigned_abs())),
+                Val::Int(i) => with_sign(*i < 0, format!("{:x}", i.unsigned_abs())),
                 Val::Uint(u) => format!("{u:x}"),
                 Val::Str(s) => hex(s.as_bytes()),
                 Val::Bytes(b) => hex(b),
@@ -193,13 +194,13 @@ fn group_thousands(text: &str) -> String {
 fn to_scientific(text: &str) -> String {
     let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = exponent.strip_prefix('-').map_or(("", exponent), |e| ("\u{207b}", e));
-    let raised = |c: char| match c {
+    let superscript = |c: char| match c {
         '1' => '\u{b9}',
         '2' => '\u{b2}',
         '3' => '\u{b3}',
         c => char::from_u32(0x2070 + c as u32 - '0' as u32).unwrap_or(c),
     };
-    let exponent: String = format!("{exponent:0>2}").chars().map(raised).collect();
+    let exponent: String = format!("{exponent:0>2}").chars().map(superscript).collect();
     format!("{digits}\u{d7}10{sign}{exponent}")
 }
 
@@ -214,14 +215,13 @@ fn format_scalar(value: &Val<'_>) -> FormatResult<String> {
 
 /// Formats a list, a map or one of their elements for `%s`. Strings are quoted.
 fn format_nested(value: &Val<'_>, written: &mut OutputSize) -> FormatResult<String> {
-    let quoted = |s: &str| knarr_value::quote(s);
     let text = match value {
-        Val::Str(s) => quoted(s),
-        Val::Bytes(b) => format!("b{}", quoted(&String::from_utf8_lossy(b))),
-        Val::Duration(_) => format!("duration({})", quoted(&format_scalar(value)?)),
-        Val::Time(_) => format!("timestamp({})", quoted(&format_scalar(value)?)),
+        Val::Str(s) => quote(s),
+        Val::Bytes(b) => format!("b{}", quote(&String::from_utf8_lossy(b))),
+        Val::Duration(_) => format!("duration({})", quote(&format_scalar(value)?)),
+        Val::Time(_) => format!("timestamp({})", quote(&format_scalar(value)?)),
         Val::Double(d) if d.is_finite() => format!("{d:.DEFAULT_PRECISION$}"),
-        Val::Double(d) => quoted(&format_go_float(*d)),
+        Val::Double(d) => quote(&format_go_float(*d)),
         Val::List(list) => {
             let items: FormatResult<Vec<String>> =
                 list.iter().map(|item| format_nested(&item.map_err(|fault| fault.to_string())?, written)).collect();

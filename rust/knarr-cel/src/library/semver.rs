@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 pub struct Semver {
     /// major, minor, patch
     pub numbers: [u64; 3],
-    before: Vec<PreRelease>,
+    pre_release: Vec<PreRelease>,
 }
 
 /// A pre-release identifier. Numeric ones sort before alphanumeric ones.
@@ -45,9 +45,11 @@ impl Semver {
         };
         let (major, minor) = (parse_number(major, "major")?, parse_number(minor, "minor")?);
         let (rest, build) = rest.split_once('+').map_or((rest, None), |(rest, build)| (rest, Some(build)));
-        let (patch, before) = rest.split_once('-').map_or((rest, None), |(patch, before)| (patch, Some(before)));
+        let (patch, pre_release) =
+            rest.split_once('-').map_or((rest, None), |(patch, pre_release)| (patch, Some(pre_release)));
         let numbers = [major, minor, parse_number(patch, "patch")?];
-        let before = before.into_iter().flat_map(|b| b.split('.')).map(parse_pre_release).collect::<Result<_>>()?;
+        let pre_release =
+            pre_release.into_iter().flat_map(|b| b.split('.')).map(parse_pre_release).collect::<Result<_>>()?;
         for part in build.into_iter().flat_map(|b| b.split('.')) {
             if part.is_empty() {
                 return Err("Build meta data is empty".to_owned());
@@ -56,7 +58,7 @@ impl Semver {
                 return Err(format!("Invalid character(s) found in build meta data {}", quote(part)));
             }
         }
-        Ok(Self { numbers, before })
+        Ok(Self { numbers, pre_release })
     }
 
     /// Like `parse`, but also accepts `v1.2` and `01.2.3`.
@@ -97,9 +99,11 @@ fn parse_pre_release(text: &str) -> Result<PreRelease> {
 /// A release sorts after its pre-releases. Build metadata is ignored.
 impl Ord for Semver {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.numbers.cmp(&other.numbers).then_with(|| match (self.before.is_empty(), other.before.is_empty()) {
-            (false, false) => self.before.cmp(&other.before),
-            (none, other) => none.cmp(&other),
+        self.numbers.cmp(&other.numbers).then_with(|| {
+            match (self.pre_release.is_empty(), other.pre_release.is_empty()) {
+                (false, false) => self.pre_release.cmp(&other.pre_release),
+                (none, other) => none.cmp(&other),
+            }
         })
     }
 }

@@ -8,6 +8,11 @@ use crate::compiler::types::{Param, Type};
 use hashbrown::HashMap;
 use std::sync::{Arc, LazyLock};
 
+/// The cost of reading one character.
+pub const READ_COST: f64 = 0.1;
+/// The cost per character of a regular expression.
+pub const REGEX_COST: f64 = 0.25;
+
 /// How the cost of a call is computed, excluding its arguments. `runtime/cost.rs` applies it to values, and
 /// `compiler/estimate.rs` to types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +71,7 @@ pub struct Overload {
     pub result: Type,
     /// The type parameters of the signature.
     pub type_params: Vec<char>,
-    pub price: CostRule,
+    pub rule: CostRule,
 }
 
 /// The overloads of a function, in the order in which they are tried; None if there is no such function.
@@ -74,14 +79,14 @@ pub fn find_overloads(name: &str) -> Option<&'static [Overload]> {
     static OVERLOADS: LazyLock<HashMap<&'static str, Vec<Overload>, foldhash::fast::FixedState>> =
         LazyLock::new(|| {
             let mut all = HashMap::with_hasher(foldhash::fast::FixedState::with_seed(0));
-            for (names, signature, price) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
+            for (names, signature, rule) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
                 for name in names.split(' ') {
-                    all.entry(name).or_insert_with(Vec::new).push(parse_overload(signature, *price));
+                    all.entry(name).or_insert_with(Vec::new).push(parse_overload(signature, *rule));
                 }
             }
-            for (types, signature, names, price) in LIST_FUNCTIONS {
+            for (types, signature, names, rule) in LIST_FUNCTIONS {
                 for name in names.split(' ') {
-                    let overloads = types.split(' ').map(|t| parse_overload(&signature.replace('T', t), price));
+                    let overloads = types.split(' ').map(|t| parse_overload(&signature.replace('T', t), rule));
                     all.entry(name).or_insert_with(Vec::new).extend(overloads);
                 }
             }
@@ -325,7 +330,7 @@ pub fn type_by_name(name: &str) -> Option<Type> {
     })
 }
 
-fn parse_overload(signature: &str, price: CostRule) -> Overload {
+fn parse_overload(signature: &str, rule: CostRule) -> Overload {
     let mut reader = SignatureParser(signature);
     let mut args = Vec::new();
     let member = !signature.starts_with('(');
@@ -340,14 +345,9 @@ fn parse_overload(signature: &str, price: CostRule) -> Overload {
     }
     reader.consume_prefix(" ");
     let result = reader.parse_type();
-    let mut letters: Vec<char> = signature
-        .split(|c: char| !c.is_ascii_alphanumeric() && c != '.')
-        .filter(|word| word.len() == 1 && word.as_bytes()[0].is_ascii_uppercase())
-        .filter_map(|word| word.chars().next())
-        .collect();
-    letters.sort_unstable();
-    letters.dedup();
-    Overload { member, args, result, type_params: letters, price }
+    let words: Vec<&str> = signature.split(|c: char| !c.is_ascii_alphanumeric() && c != '.').collect();
+    let letters = ('A'..='Z').filter(|letter| words.iter().any(|word| word.chars().eq([*letter]))).collect();
+    Overload { member, args, result, type_params: letters, rule }
 }
 
 /// Reads the types of a signature.
@@ -419,8 +419,8 @@ mod tests {
     /// Every word of every signature is a type: else it would be read as a letter.
     #[test]
     fn only_capital_letters_are_parameters() {
-        for (_, signature, price) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
-            let overload = parse_overload(signature, *price);
+        for (_, signature, rule) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
+            let overload = parse_overload(signature, *rule);
             for t in overload.args.iter().chain([&overload.result]) {
                 if let Type::Param(Param::Letter(letter)) = t {
                     assert!(letter.is_ascii_uppercase(), "{signature}");

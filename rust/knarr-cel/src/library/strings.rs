@@ -80,10 +80,7 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
         return Ok(-1);
     }
     // A match may start at `from`, so search one match length beyond it.
-    let mut end = s.len().min(start + part.len());
-    while !s.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = s.floor_char_boundary(start + part.len());
     Ok(s[..end].rfind(part).map_or(-1, |at| s[..at].chars().count() as i64))
 }
 
@@ -112,8 +109,6 @@ fn split<'a>(s: &str, separator: &str, n: i64) -> Val<'a> {
             parts.push(rest);
         }
         parts.into_iter().map(Val::text).collect()
-    } else if limit == 0 {
-        Vec::new()
     } else {
         s.splitn(limit, separator).map(Val::text).collect()
     };

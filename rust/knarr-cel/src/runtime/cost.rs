@@ -1,13 +1,8 @@
 //! Computes the cost of a call from its arguments, by Kubernetes' rules. One unit takes about 50 ns in Kubernetes.
 
 use crate::library::named_formats::FORMATS;
-use crate::library::signatures::{CostRule, Overload};
+use crate::library::signatures::{CostRule, Overload, READ_COST, REGEX_COST};
 use crate::runtime::val::{LibraryValue, Val};
-
-/// The cost of reading one character.
-const READ_COST: f64 = 0.1;
-/// The cost per character of a regular expression.
-const REGEX_COST: f64 = 0.25;
 
 const AUTHORIZE_COST: u64 = 350_000;
 
@@ -19,11 +14,11 @@ fn selector_cost(size: u64) -> u64 {
 /// Chooses the cost rule of a call. If the rule depends on the overload and several match, the call costs one unit.
 pub fn rule_for(overloads: &[&Overload]) -> CostRule {
     match overloads {
-        [one] => one.price,
+        [one] => one.rule,
         [first, ..]
-            if !matches!(first.price, CostRule::Order | CostRule::Concat | CostRule::InList | CostRule::Matches) =>
+            if !matches!(first.rule, CostRule::Order | CostRule::Concat | CostRule::InList | CostRule::Matches) =>
         {
-            first.price
+            first.rule
         }
         _ => CostRule::Unit,
     }
@@ -41,13 +36,8 @@ fn size_for_cost(value: Option<&Val<'_>>) -> u64 {
     match value {
         Some(Val::Optional(Some(inner))) => size_for_cost(Some(inner)),
         Some(Val::Library(library)) => match &**library {
-            LibraryValue::Ip(ip) => {
-                if ip.is_ipv4() {
-                    4
-                } else {
-                    16
-                }
-            }
+            LibraryValue::Ip(ip) if ip.is_ipv4() => 4,
+            LibraryValue::Ip(_) => 16,
             LibraryValue::Cidr(_, bits) => u64::from(*bits).div_ceil(8),
             _ => 1,
         },
@@ -67,9 +57,9 @@ fn traversal_cost(value: &Val<'_>) -> u64 {
     }
 }
 
-pub fn call_cost(price: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
+pub fn call_cost(rule: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
     let (a, b) = (size_for_cost(args.first()), size_for_cost(args.get(1)));
-    match price {
+    match rule {
         CostRule::Equals if matches!(args.first(), Some(Val::Library(_))) => 1,
         CostRule::Equals | CostRule::Order => read_cost(a.min(b), 1.0),
         CostRule::Concat => read_cost(a + b, 1.0),
@@ -91,13 +81,10 @@ pub fn call_cost(price: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
         CostRule::ContainsIpString => read_cost(a + a, 1.0) + read_cost(b, 1.0),
         CostRule::ContainsCidr => read_cost(a + a, 1.0) + read_cost(a, 1.0) + 1,
         CostRule::ContainsCidrString => read_cost(a + a, 1.0) + read_cost(a, 1.0) + 1 + read_cost(b, 1.0),
-        CostRule::Validate => match args.first() {
-            Some(Val::Library(library)) => match &**library {
-                LibraryValue::Format(name) => {
-                    regex_cost(b, FORMATS.iter().find(|(n, _)| n == name).map_or(0, |(_, size)| *size))
-                }
-                _ => 1,
-            },
+        CostRule::Validate => match args.first().and_then(Val::as_library) {
+            Some(LibraryValue::Format(name)) => {
+                regex_cost(b, FORMATS.iter().find(|(n, _)| n == name).map_or(0, |(_, size)| *size))
+            }
             _ => 1,
         },
         CostRule::Sets(times) => 1 + a * b * times,

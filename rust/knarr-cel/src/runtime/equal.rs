@@ -107,15 +107,15 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
 /// Evaluates `value in list`.
 pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
     let declared = list.is_schema_typed();
-    let mut wrong = None;
+    let mut first_error = None;
     for item in list.iter() {
         match item.and_then(|item| equal(&item, value)) {
             Ok(true) => return Ok(true),
             Ok(false) => {}
-            Err(fault) => wrong = wrong.or(Some(fault)),
+            Err(fault) => first_error = first_error.or(Some(fault)),
         }
     }
-    wrong.filter(|_| declared).map_or(Ok(false), Err)
+    first_error.filter(|_| declared).map_or(Ok(false), Err)
 }
 
 /// Concatenates two lists. Sets are united; in keyed lists, items of `b` replace those with the same keys.

@@ -1,12 +1,13 @@
 //! Evaluation errors.
 
 use std::borrow::Cow;
-use std::fmt;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum EvalError {
     /// The evaluation exceeded its limit. No operator suppresses this error.
+    #[error("operation cancelled: actual cost limit exceeded")]
     Limit,
+    #[error("{0}")]
     Error(Cow<'static, str>),
 }
 
@@ -18,13 +19,4 @@ pub fn eval_error<T>(message: impl Into<Cow<'static, str>>) -> Result<T> {
 
 pub fn no_overload<T>() -> Result<T> {
     eval_error("no such overload")
-}
-
-impl fmt::Display for EvalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EvalError::Limit => f.write_str("operation cancelled: actual cost limit exceeded"),
-            EvalError::Error(message) => f.write_str(message),
-        }
-    }
 }

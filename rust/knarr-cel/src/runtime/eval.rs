@@ -101,9 +101,9 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     pub fn eval(&mut self, op: &'a Op) -> Result<Val<'a>> {
         match op {
             Op::Constant(value) => Ok(value.borrow()),
-            Op::Variable(place) => {
+            Op::Variable(slot) => {
                 self.charge(1)?;
-                self.variables.get(*place).map_or_else(|| eval_error("no such attribute(s)"), |value| Ok(value.clone()))
+                self.variables.get(*slot).map_or_else(|| eval_error("no such attribute(s)"), |value| Ok(value.clone()))
             }
             Op::Select(of, field) => {
                 let found = match self.eval_operand(of)? {
@@ -149,20 +149,14 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             Op::Not(of) => {
                 let value = self.eval(of);
                 self.charge(1)?;
-                match value? {
-                    Val::Bool(b) => Ok(Val::Bool(!b)),
-                    _ => no_overload(),
-                }
+                to_bool(value?).map(|b| Val::Bool(!b))
             }
             Op::And(terms) => self.eval_logical(terms, false),
             Op::Or(terms) => self.eval_logical(terms, true),
             Op::If(parts) => {
                 let [condition, yes, no] = &**parts;
-                match self.eval(condition)? {
-                    Val::Bool(true) => self.eval_branch(yes),
-                    Val::Bool(false) => self.eval_branch(no),
-                    _ => no_overload(),
-                }
+                let branch = if to_bool(self.eval(condition)?)? { yes } else { no };
+                self.eval_branch(branch)
             }
             Op::Equal { sides, negated } => {
                 // For `!=`, values that cannot be compared count as unequal.
@@ -171,16 +165,16 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                     equal => equal.map(Val::Bool),
                 })
             }
-            Op::Compare { sides, accept, price } => {
-                self.eval_binary(sides, *price, |[a, b]| equal::compare(a, b).map(|order| Val::Bool(accept(order))))
+            Op::Compare { sides, accept, rule } => {
+                self.eval_binary(sides, *rule, |[a, b]| equal::compare(a, b).map(|order| Val::Bool(accept(order))))
             }
-            Op::Arithmetic { sides, function, price } => self.eval_binary(sides, *price, |[a, b]| function(a, b)),
+            Op::Arithmetic { sides, function, rule } => self.eval_binary(sides, *rule, |[a, b]| function(a, b)),
             Op::Negate(of) => {
                 let value = self.eval(of);
                 self.charge(1)?;
                 numbers::negate(&value?)
             }
-            Op::In { sides, price } => self.eval_binary(sides, *price, |[value, of]| {
+            Op::In { sides, rule } => self.eval_binary(sides, *rule, |[value, of]| {
                 let found = match of {
                     Val::List(list) => equal::contains(list, value),
                     Val::Map(map) => map.find_key(value).map(|found| found.is_some()),
@@ -192,17 +186,17 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 let value = self.eval(of)?;
                 Ok(Val::Bool(set.find(&value).is_some()))
             }
-            Op::Call { name, function, args, price, guard } => {
+            Op::Call { name, function, args, rule, guard } => {
                 let values = self.eval_args(args, name != "format")?;
                 let result = check_overloads(name, guard, &values).and_then(|()| function(name, &values));
-                self.charge_call(*price, &values, result)
+                self.charge_call(*rule, &values, result)
             }
-            Op::Regex { name, args, pattern, price, guard } => {
+            Op::Regex { name, args, pattern, rule, guard } => {
                 let values = self.eval_args(args, pattern.is_none())?;
                 let guard = if pattern.is_some() { &[] } else { &guard[..] };
                 let result = check_overloads(name, guard, &values)
                     .and_then(|()| self.eval_regex(name, &values, pattern.as_ref()));
-                self.charge_call(*price, &values, result)
+                self.charge_call(*rule, &values, result)
             }
             Op::Authorize(sides, guard) => {
                 let host = self.host;
@@ -210,7 +204,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                     check_overloads("check", guard, values)?;
                     let [target, verb] = values;
                     let (access, verb) = authz::unpack_check_call(target, verb)?;
-                    Ok(Val::library(LibraryValue::Authority(AuthzValue::Decision(host.authorize(access, verb)))))
+                    Ok(Val::library(LibraryValue::Authz(AuthzValue::Decision(host.authorize(access, verb)))))
                 })
             }
             Op::Sum { list, of, guard } => {
@@ -233,10 +227,10 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         }
     }
 
-    /// Evaluates the arguments of a call. If `few` is set and there are at most two arguments, an error does not stop
-    /// the evaluation of the other argument, and still costs one unit.
-    fn eval_args(&mut self, ops: &'a [Op], few: bool) -> Result<Vec<Val<'a>>> {
-        if !few || ops.len() > 2 {
+    /// Evaluates the arguments of a call. With `is_eager`, up to two arguments are both evaluated even if the first
+    /// fails, and the failed call costs one unit.
+    fn eval_args(&mut self, ops: &'a [Op], is_eager: bool) -> Result<Vec<Val<'a>>> {
+        if !is_eager || ops.len() > 2 {
             return ops.iter().map(|op| self.eval(op)).collect();
         }
         let mut values = Vec::with_capacity(ops.len());
@@ -252,11 +246,11 @@ impl<'a, 'h> Evaluator<'a, 'h> {
 
     /// Builds a list or map. Its base cost is charged even if an element fails.
     fn build_collection(&mut self, units: u64, parts: impl FnOnce(&mut Self) -> Result<Val<'a>>) -> Result<Val<'a>> {
-        let made = parts(self);
-        if !matches!(made, Err(EvalError::Limit)) {
+        let collection = parts(self);
+        if !matches!(collection, Err(EvalError::Limit)) {
             self.charge(units)?;
         }
-        made
+        collection
     }
 
     fn eval_list(&mut self, elements: &'a [(Op, bool)]) -> Result<Val<'a>> {
@@ -350,17 +344,17 @@ impl<'a, 'h> Evaluator<'a, 'h> {
 
     /// `&&` and `||`: the first term with the value `decisive` decides, even after errors.
     fn eval_logical(&mut self, terms: &'a [Op], decisive: bool) -> Result<Val<'a>> {
-        let mut wrong = None;
+        let mut first_error = None;
         for term in terms {
             match self.eval(term) {
                 Ok(Val::Bool(b)) if b == decisive => return Ok(Val::Bool(b)),
                 Ok(Val::Bool(_)) => {}
-                Ok(_) => wrong = wrong.or(no_overload::<()>().err()),
+                Ok(_) => first_error = first_error.or(no_overload::<()>().err()),
                 Err(EvalError::Limit) => return Err(EvalError::Limit),
-                Err(fault) => wrong = wrong.or(Some(fault)),
+                Err(fault) => first_error = first_error.or(Some(fault)),
             }
         }
-        wrong.map_or(Ok(Val::Bool(!decisive)), Err)
+        first_error.map_or(Ok(Val::Bool(!decisive)), Err)
     }
 
     fn eval_regex(&mut self, name: &str, args: &[Val<'a>], constant: Option<&Regex>) -> Result<Val<'a>> {
@@ -396,7 +390,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     fn eval_bind(&mut self, sides: &'a (Op, Op), flat: bool, used: bool) -> Result<Val<'a>> {
         let before = self.cost;
         let target = self.eval(&sides.0)?;
-        let price = self.cost - before;
+        let target_cost = self.cost - before;
         self.charge(1)?;
         let value = match target {
             Val::Optional(Some(value)) => value,
@@ -406,7 +400,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             }
             _ => return no_overload(),
         };
-        self.charge(if used { price + 1 } else { 0 })?;
+        self.charge(if used { target_cost + 1 } else { 0 })?;
         self.variables.push(Val::clone(&value));
         let result = self.eval(&sides.1);
         self.variables.pop();

@@ -37,7 +37,7 @@ impl MemoryUsage {
             Val::Str(Text::Shared(text)) => check_string_size(text.len()).and(self.charge_bytes(text.len(), depth)),
             Val::Bytes(bytes) => check_string_size(bytes.len()).and(self.charge_bytes(bytes.len(), depth)),
             Val::List(list @ (List::Owned(..) | List::Concat(..))) => self.count_list(list, depth + 1),
-            Val::Map(map @ Map::Own(_)) => map.iter().try_for_each(|(key, value)| {
+            Val::Map(map @ Map::Owned(_)) => map.iter().try_for_each(|(key, value)| {
                 self.count_value(&key, depth + 1)?;
                 self.count_value(&value?, depth + 1)
             }),

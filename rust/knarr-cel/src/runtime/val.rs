@@ -65,7 +65,7 @@ pub enum LibraryValue {
     Quantity(Quantity, bool),
     Semver(crate::library::semver::Semver),
     Format(&'static str),
-    Authority(crate::library::authz_values::AuthzValue),
+    Authz(crate::library::authz_values::AuthzValue),
 }
 
 impl<'a> Val<'a> {
@@ -83,6 +83,10 @@ impl<'a> Val<'a> {
 
     pub fn library(value: LibraryValue) -> Self {
         Val::Library(Arc::new(value))
+    }
+
+    pub fn as_library(&self) -> Option<&LibraryValue> {
+        if let Val::Library(value) = self { Some(value) } else { None }
     }
 
     /// Converts JSON to a CEL value of the declared type.
@@ -173,7 +177,7 @@ impl<'a> Val<'a> {
                 LibraryValue::Quantity(..) => "kubernetes.Quantity",
                 LibraryValue::Semver(_) => "kubernetes.Semver",
                 LibraryValue::Format(_) => "kubernetes.NamedFormat",
-                LibraryValue::Authority(ref authority) => authority.type_name(),
+                LibraryValue::Authz(ref authz) => authz.type_name(),
             },
         }
     }
@@ -317,7 +321,7 @@ impl<'a> List<'a> {
 pub enum Map<'a> {
     /// A JSON map or object, with its type declaration.
     Json(&'a JsonMap, &'a Decl),
-    Own(Arc<OwnedMap<'a>>),
+    Owned(Arc<OwnedMap<'a>>),
 }
 
 impl<'a> Map<'a> {
@@ -328,7 +332,7 @@ impl<'a> Map<'a> {
     pub fn len(&self) -> usize {
         match self {
             Map::Json(map, _) => map.len(),
-            Map::Own(map) => map.entries.len(),
+            Map::Owned(map) => map.entries.len(),
         }
     }
 
@@ -354,7 +358,7 @@ impl<'a> Map<'a> {
                     Some(json) => Val::from_typed_json(json, inner).map(Some),
                 }
             }
-            Map::Own(map) => Ok(map.find(&Val::Str(Text::Borrowed(key))).cloned()),
+            Map::Owned(map) => Ok(map.find(&Val::Str(Text::Borrowed(key))).cloned()),
         }
     }
 
@@ -363,7 +367,7 @@ impl<'a> Map<'a> {
             (_, Val::Str(s)) => self.find(s),
             (Map::Json(_, decl), _) if matches!(decl.kind, Kind::Dynamic) => Ok(None),
             (Map::Json(..), _) => no_overload(),
-            (Map::Own(map), _) => Ok(map.find(key).cloned()),
+            (Map::Owned(map), _) => Ok(map.find(key).cloned()),
         }
     }
 
@@ -380,7 +384,7 @@ impl<'a> Map<'a> {
                 };
                 Some((Val::Str(Text::Borrowed(name)), Val::from_typed_json(json, inner)))
             })),
-            Map::Own(map) => Box::new(map.entries.iter().map(|(k, v)| (k.clone(), Ok(v.clone())))),
+            Map::Owned(map) => Box::new(map.entries.iter().map(|(k, v)| (k.clone(), Ok(v.clone())))),
         }
     }
 }
@@ -418,7 +422,7 @@ impl<'a> OwnedMap<'a> {
 
 impl<'a> From<OwnedMap<'a>> for Val<'a> {
     fn from(map: OwnedMap<'a>) -> Self {
-        Val::Map(Map::Own(Arc::new(map)))
+        Val::Map(Map::Owned(Arc::new(map)))
     }
 }
 

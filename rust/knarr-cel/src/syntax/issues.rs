@@ -27,11 +27,14 @@ impl Issue {
 /// ```
 pub fn render(source: &str, issues: &[Issue]) -> String {
     let lines: Vec<&str> = source.split('\n').collect();
-    let mut placed: Vec<(Option<(usize, usize)>, &Issue)> =
+    let mut located: Vec<(Option<(usize, usize)>, &Issue)> =
         issues.iter().map(|issue| (issue.at.map(|at| line_and_column(&lines, at as usize)), issue)).collect();
-    placed.sort_by_key(|(place, _)| *place);
-    let mut printed: Vec<String> =
-        placed.iter().take(PRINTED_MAX).map(|(place, issue)| render_issue(&lines, *place, &issue.message)).collect();
+    located.sort_by_key(|(position, _)| *position);
+    let mut printed: Vec<String> = located
+        .iter()
+        .take(PRINTED_MAX)
+        .map(|(position, issue)| render_issue(&lines, *position, &issue.message))
+        .collect();
     if issues.len() > PRINTED_MAX {
         printed.push(format!("{} more errors were truncated", issues.len() - PRINTED_MAX));
     }
@@ -50,8 +53,8 @@ fn line_and_column(lines: &[&str], mut at: usize) -> (usize, usize) {
     (lines.len().saturating_sub(1), at)
 }
 
-fn render_issue(lines: &[&str], place: Option<(usize, usize)>, message: &str) -> String {
-    let Some((number, column)) = place else {
+fn render_issue(lines: &[&str], position: Option<(usize, usize)>, message: &str) -> String {
+    let Some((number, column)) = position else {
         return format!("ERROR: <input>:-1:0: {message}");
     };
     let mut text = format!("ERROR: <input>:{}:{}: {message}", number + 1, column + 1);

@@ -26,9 +26,9 @@ pub struct Token {
 }
 
 /// Operators and punctuation. `<=` comes before `<`, and so on, so that the longest symbol matches.
-const SYMBOLS: [&str; 23] = [
+const SYMBOLS: [&str; 24] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
-    "/",
+    "/", "%",
 ];
 const KEYWORDS: [&str; 4] = ["in", "true", "false", "null"];
 
@@ -92,15 +92,12 @@ impl Lexer<'_> {
             _ => (false, self.at),
         };
         let raw = matches!(self.peek(quoted), 'r' | 'R');
-        let string = if matches!(self.peek(quoted + usize::from(raw)), '"' | '\'') {
-            Some(self.scan_string(quoted + usize::from(raw), raw))
-        } else {
-            None
-        };
-        match string {
-            Some(Ok(end)) => return Ok((if bytes { Kind::Bytes } else { Kind::Str }, end)),
-            Some(Err(stop)) if !first.is_ascii_alphabetic() => return Err(stop),
-            _ => {}
+        if matches!(self.peek(quoted + usize::from(raw)), '"' | '\'') {
+            match self.scan_string(quoted + usize::from(raw), raw) {
+                Ok(end) => return Ok((if bytes { Kind::Bytes } else { Kind::Str }, end)),
+                Err(stop) if !first.is_ascii_alphabetic() => return Err(stop),
+                Err(_) => {}
+            }
         }
         if first.is_ascii_alphabetic() || first == '_' {
             let end = self.scan_while(self.at, |c| c.is_ascii_alphanumeric() || c == '_');
@@ -112,9 +109,6 @@ impl Lexer<'_> {
             let end =
                 self.scan_while(self.at + 1, |c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/' | ' '));
             return if end > self.at + 1 && self.peek(end) == '`' { Ok((Kind::Escaped, end + 1)) } else { Err(end) };
-        }
-        if first == '%' {
-            return Ok((Kind::Symbol("%"), self.at + 1));
         }
         let sign = SYMBOLS.iter().find(|sign| {
             sign.chars().enumerate().all(|(i, c)| self.peek(self.at + i) == c && self.at + i < self.text.len())

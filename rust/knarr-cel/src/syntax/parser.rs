@@ -185,12 +185,12 @@ impl Parser<'_> {
     fn parse_binary(
         &mut self,
         rule: Rule,
-        signs: &[&'static str],
+        operators: &[&'static str],
         mut term: impl FnMut(&mut Self) -> ParseResult,
     ) -> ParseResult {
         let mut left = term(self)?;
         while let Kind::Symbol(sign) = self.peek()
-            && signs.contains(&sign)
+            && operators.contains(&sign)
         {
             self.enter_rule(rule)?;
             let at = self.advance().start as u32;
@@ -202,8 +202,8 @@ impl Parser<'_> {
     }
 
     fn parse_relation(&mut self) -> ParseResult {
-        const SIGNS: [&str; 7] = ["<", "<=", ">=", ">", "==", "!=", "in"];
-        self.parse_nested(Rule::Relation, |p| p.parse_binary(Rule::Relation, &SIGNS, Self::parse_arithmetic))
+        const OPERATORS: [&str; 7] = ["<", "<=", ">=", ">", "==", "!=", "in"];
+        self.parse_nested(Rule::Relation, |p| p.parse_binary(Rule::Relation, &OPERATORS, Self::parse_arithmetic))
     }
 
     fn parse_arithmetic(&mut self) -> ParseResult {
@@ -362,10 +362,14 @@ impl Parser<'_> {
     }
 
     /// Parses elements up to the closing bracket. A trailing comma is allowed.
-    fn parse_items(&mut self, close: &str, mut item: impl FnMut(&mut Self) -> Result<(), Abort>) -> Result<(), Abort> {
+    fn parse_items(
+        &mut self,
+        close: &'static str,
+        mut item: impl FnMut(&mut Self) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
         if !self.is_at_symbol(close) && !self.is_at_symbol(",") {
             item(self)?;
-            while self.is_at_symbol(",") && self.peek_after(1) != self.closing_token(close) {
+            while self.is_at_symbol(",") && self.peek_after(1) != Kind::Symbol(close) {
                 self.advance();
                 item(self)?;
             }
@@ -374,13 +378,9 @@ impl Parser<'_> {
         if self.consume_symbol(close).is_some() {
             return Ok(());
         }
-        let what = if self.peek_after(1) == self.closing_token(close) { "extraneous" } else { "mismatched" };
+        let what = if self.peek_after(1) == Kind::Symbol(close) { "extraneous" } else { "mismatched" };
         self.syntax_error(&format!("{what} input '{}' expecting {{'{close}', ','}}", self.token_text()));
         Err(Abort)
-    }
-
-    fn closing_token(&self, close: &str) -> Kind {
-        Kind::Symbol(if close == "]" { "]" } else { "}" })
     }
 
     /// Parses a variable, a call or a message: `a`, `a(b)`, `a.b{c: d}`.

@@ -1,7 +1,6 @@
 //! Table cells of HorizontalPodAutoscaler.
 
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::list;
 use knarr_value::Value;
 
 /// The maximum number of metrics that a cell lists before `+ N more...`.
@@ -15,7 +14,8 @@ pub fn reference_cell(row: &Row<'_>) -> Value {
 
 /// `cpu: 12%/80%`: the current and the target value of each metric.
 pub fn metrics_cell(row: &Row<'_>) -> Value {
-    let (specs, statuses) = (list(row.object, &["spec", "metrics"]), list(row.object, &["status", "currentMetrics"]));
+    let (specs, statuses) =
+        (row.object.list_at(&["spec", "metrics"]), row.object.list_at(&["status", "currentMetrics"]));
     if specs.is_empty() {
         return "<none>".into();
     }
@@ -43,7 +43,7 @@ fn format_metric(spec: &Value, status: &Value) -> String {
     };
     let target = |name: &str| spec.path(&[field, "target", name]).filter(|value| !value.is_null());
     let current = |name: &str| status.path(&[field, "current", name]).filter(|value| !value.is_null());
-    let plain = |value: Option<&Value>, missing: &str| match value {
+    let format_value = |value: Option<&Value>, missing: &str| match value {
         Some(Value::Str(text)) => text.to_string(),
         Some(other) => other.to_string(),
         None => missing.to_owned(),
@@ -54,7 +54,7 @@ fn format_metric(spec: &Value, status: &Value) -> String {
     if of_resource {
         let name = spec.str_at(&[field, "name"]);
         if average.is_some() {
-            return format!("{name}: {}/{}", plain(current("averageValue"), zero), plain(average, "0"));
+            return format!("{name}: {}/{}", format_value(current("averageValue"), zero), format_value(average, "0"));
         }
         let percent = |value: Option<&Value>, missing: &str| match value {
             Some(value) => format!("{value}%"),
@@ -64,8 +64,10 @@ fn format_metric(spec: &Value, status: &Value) -> String {
         return format!("{name}: {}/{}", percent(now, UNKNOWN), percent(wanted, "<auto>"));
     }
     match (field, average) {
-        ("pods", _) => format!("{}/{}", plain(current("averageValue"), zero), plain(average, "0")),
-        (_, Some(_)) => format!("{}/{} (avg)", plain(current("averageValue"), UNKNOWN), plain(average, "0")),
-        (_, None) => format!("{}/{}", plain(current("value"), zero), plain(target("value"), "0")),
+        ("pods", _) => format!("{}/{}", format_value(current("averageValue"), zero), format_value(average, "0")),
+        (_, Some(_)) => {
+            format!("{}/{} (avg)", format_value(current("averageValue"), UNKNOWN), format_value(average, "0"))
+        }
+        (_, None) => format!("{}/{}", format_value(current("value"), zero), format_value(target("value"), "0")),
     }
 }

@@ -119,16 +119,16 @@ const SOURCES: [MetricSource; 5] = [
 
 /// Normalizes a v1 object by a round trip through v2. Annotations for fields that an update may not change are kept.
 pub fn round_trip(hpa: &mut Value, old: Option<&Value>) {
-    keep_annotations(hpa, old, [CURRENT, CONDITIONS]);
+    round_trip_keeping(hpa, old, [CURRENT, CONDITIONS]);
 }
 
 /// Normalizes a v1 object on a status update.
 pub fn round_trip_status(hpa: &mut Value, old: Option<&Value>) {
-    keep_annotations(hpa, old, [METRICS, BEHAVIOR]);
+    round_trip_keeping(hpa, old, [METRICS, BEHAVIOR]);
 }
 
-fn keep_annotations(hpa: &mut Value, old: Option<&Value>, notes: [&str; 2]) {
-    for name in notes {
+fn round_trip_keeping(hpa: &mut Value, old: Option<&Value>, v2_annotations: [&str; 2]) {
+    for name in v2_annotations {
         let place = ["metadata", "annotations", name];
         match old.and_then(|old| old.path(&place)).cloned() {
             Some(kept) => hpa.set_path(&place, kept),
@@ -163,9 +163,9 @@ pub fn default_behavior(spec: &mut Value) {
 }
 
 pub fn to_v2(hpa: &mut Value) {
-    let mut notes = take_annotations(hpa);
+    let mut v2_annotations = take_annotations(hpa);
     let mut parsed = |name: &str| {
-        let text = notes.remove(name)?;
+        let text = v2_annotations.remove(name)?;
         Some(json::parse(text.as_str()?.as_bytes()).ok()?.value)
     };
     let spec = field_map(hpa, "spec");
@@ -201,11 +201,9 @@ pub fn to_v2(hpa: &mut Value) {
 }
 
 pub fn to_v1(hpa: &mut Value) {
-    let mut notes = take_annotations(hpa);
-    notes.clear();
-    let mut note = |name: &str, value: Value| {
-        drop(notes.insert(name, String::from_utf8_lossy(&json::to_vec(&value)).into_owned()))
-    };
+    let mut v2_annotations = take_annotations(hpa);
+    v2_annotations.clear();
+    let mut annotate = |name: &str, value: Value| drop(v2_annotations.insert(name, value.to_string()));
     let spec = field_map(hpa, "spec");
     let metrics = into_list(spec.remove("metrics"));
     let utilization = |metric: &Value, of: &str| {
@@ -221,10 +219,10 @@ pub fn to_v1(hpa: &mut Value) {
         .map(|one| metric_to_v1(one, false))
         .collect();
     if !others.is_empty() {
-        note(METRICS, Value::List(others));
+        annotate(METRICS, Value::List(others));
     }
     if let Some(behavior) = spec.remove("behavior").filter(|behavior| !behavior.is_null()) {
-        note(BEHAVIOR, behavior_to_go(&behavior));
+        annotate(BEHAVIOR, behavior_to_go(&behavior));
     }
     let status = field_map(hpa, "status");
     let current = into_list(status.remove("currentMetrics"));
@@ -232,11 +230,11 @@ pub fn to_v1(hpa: &mut Value) {
         status.insert("currentCPUUtilizationPercentage", percent);
     }
     if !current.is_empty() {
-        note(CURRENT, current.iter().map(|one| metric_to_v1(one, true)).collect());
+        annotate(CURRENT, current.iter().map(|one| metric_to_v1(one, true)).collect());
     }
     let conditions = into_list(status.remove("conditions"));
     if !conditions.is_empty() {
-        note(CONDITIONS, Value::List(conditions));
+        annotate(CONDITIONS, Value::List(conditions));
     }
     for count in ["currentReplicas", "desiredReplicas"] {
         if status.get(count).is_none() {
@@ -247,9 +245,9 @@ pub fn to_v1(hpa: &mut Value) {
         let order = ["observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas"];
         order.iter().position(|known| *known == name).unwrap_or(order.len())
     });
-    if !notes.is_empty() {
-        let annotations = field_map(field_map_value(hpa, "metadata"), "annotations");
-        for (name, text) in notes {
+    if !v2_annotations.is_empty() {
+        let annotations = field_map(hpa.make_map().entry("metadata"), "annotations");
+        for (name, text) in v2_annotations {
             annotations.insert(name, text);
         }
         annotations.sort_keys();
@@ -258,28 +256,24 @@ pub fn to_v1(hpa: &mut Value) {
 
 /// Removes and returns the annotations that represent v2 fields.
 fn take_annotations(hpa: &mut Value) -> Map {
-    let mut notes = Map::new();
+    let mut v2_annotations = Map::new();
     let Some(annotations) = hpa.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) else {
-        return notes;
+        return v2_annotations;
     };
     for name in CONVERSION_ANNOTATIONS {
         if let Some(text) = annotations.remove(name) {
-            notes.insert(name, text);
+            v2_annotations.insert(name, text);
         }
     }
     if annotations.is_empty() {
         hpa.remove_path(&["metadata", "annotations"]);
     }
-    notes
+    v2_annotations
 }
 
 /// Returns the map in a field, creating it if it is missing.
 fn field_map<'v>(value: &'v mut Value, name: &str) -> &'v mut Map {
-    field_map_value(value, name).make_map()
-}
-
-fn field_map_value<'v>(value: &'v mut Value, name: &str) -> &'v mut Value {
-    value.make_map().entry(name)
+    value.make_map().entry(name).make_map()
 }
 
 fn into_list(value: Option<Value>) -> Vec<Value> {
@@ -301,21 +295,21 @@ fn metrics_to_v2(found: &Value, status: bool) -> Option<Vec<Value>> {
 
 fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
     metric.as_map()?;
-    let mut made = value!({"type": (metric.get("type")?.as_str()?)});
+    let mut converted = value!({"type": (metric.get("type")?.as_str()?)});
     for (_, name, spec, state) in SOURCES {
         let Some(source) = metric.get(name).filter(|source| !source.is_null()) else { continue };
         source.as_map()?;
         let mut out = Value::Map(Map::new());
-        for (old, way, form, _) in if status { state } else { spec } {
+        for (old, way, field_type, _) in if status { state } else { spec } {
             let Some(value) = source.get(old).filter(|value| !value.is_null()) else { continue };
-            out.set_path(way, canonicalize_as(value, *form)?);
+            out.set_path(way, canonicalize_as(value, *field_type)?);
         }
         if !status {
             out.set_path(&["target", "type"], target_type(name, &out));
         }
-        made.set_path(&[name], out);
+        converted.set_path(&[name], out);
     }
-    Some(made)
+    Some(converted)
 }
 
 /// Infers a metric's target type, which v1 lacks, from the fields that are set.
@@ -330,8 +324,8 @@ fn target_type(source: &str, out: &Value) -> &'static str {
 }
 
 /// Returns the canonical value if it has the expected type.
-fn canonicalize_as(value: &Value, form: FieldType) -> Option<Value> {
-    match (form, value) {
+fn canonicalize_as(value: &Value, field_type: FieldType) -> Option<Value> {
+    match (field_type, value) {
         (Text, Value::Str(_)) | (Number, Value::Int(_)) | (Struct, Value::Map(_)) => Some(value.clone()),
         (Quantity, Value::Str(text)) => knarr_value::quantity::canonicalize(text).ok().map(Value::Str),
         (Quantity, Value::Int(number)) => Some(number.to_string().into()),
@@ -340,20 +334,20 @@ fn canonicalize_as(value: &Value, form: FieldType) -> Option<Value> {
 }
 
 fn metric_to_v1(metric: &Value, status: bool) -> Value {
-    let mut made = value!({"type": (metric.str_at(&["type"]))});
+    let mut converted = value!({"type": (metric.str_at(&["type"]))});
     for (_, name, spec, state) in SOURCES {
         let Some(source) = metric.get(name).filter(|source| !source.is_null()) else { continue };
         let mut out = Map::new();
-        for (old, way, form, always) in if status { state } else { spec } {
+        for (old, way, field_type, always) in if status { state } else { spec } {
             match source.path(way).filter(|value| !value.is_null()) {
                 Some(value) => drop(out.insert(*old, value.clone())),
-                None if *always => drop(out.insert(*old, if *form == Quantity { "0" } else { "" })),
+                None if *always => drop(out.insert(*old, if *field_type == Quantity { "0" } else { "" })),
                 None => {}
             }
         }
-        made.set_path(&[name], out);
+        converted.set_path(&[name], out);
     }
-    made
+    converted
 }
 
 /// Converts `behavior` to the JSON of Go's internal struct: capitalized names, and every field present.
@@ -394,18 +388,16 @@ fn behavior_from_go(found: &Value) -> Option<Value> {
             ("StabilizationWindowSeconds", "stabilizationWindowSeconds", Number),
             ("Tolerance", "tolerance", Quantity),
         ];
-        for (go, name, form) in fields {
+        for (go, name, field_type) in fields {
             if let Some(value) = get(&given, go) {
-                rules.insert(name, canonicalize_as(&value, form)?);
+                rules.insert(name, canonicalize_as(&value, field_type)?);
             }
         }
         if let Some(policies) = get(&given, "Policies") {
             let policy = |policy: &Value| {
                 let kind = canonicalize_as(&get(policy, "Type")?, Text)?;
-                let (value, period) = (
-                    canonicalize_as(&get(policy, "Value")?, Number)?,
-                    canonicalize_as(&get(policy, "PeriodSeconds")?, Number)?,
-                );
+                let value = canonicalize_as(&get(policy, "Value")?, Number)?;
+                let period = canonicalize_as(&get(policy, "PeriodSeconds")?, Number)?;
                 Some(value!({"type": (kind), "value": (value), "periodSeconds": (period)}))
             };
             rules.insert("policies", policies.as_list()?.iter().map(policy).collect::<Option<Vec<_>>>()?);

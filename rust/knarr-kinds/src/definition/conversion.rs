@@ -9,7 +9,7 @@ use knarr_schema::path::Path;
 use knarr_value::Value;
 
 use super::{is_established, is_true};
-use crate::{text, webhook};
+use crate::{check_enum, text, webhook};
 
 const NULL: &Value = &Value::Null;
 
@@ -24,11 +24,7 @@ pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, e
         let detail = "must be None if spec.preserveUnknownFields is true";
         errors.push(FieldError::invalid(here.as_str(), strategy, detail));
     }
-    match strategy {
-        "" => errors.push(FieldError::required(here, "")),
-        "None" | "Webhook" => {}
-        other => errors.push(FieldError::not_supported(here, other, &["None", "Webhook"])),
-    }
+    check_enum(strategy, &["None", "Webhook"], &path.field("strategy"), errors);
     let part = |field: &str| given.path(&["webhook", field]).unwrap_or(NULL);
     let (config, versions) = (part("clientConfig"), part("conversionReviewVersions"));
     let (config_path, versions_path) = (path.field("webhookClientConfig"), path.field("conversionReviewVersions"));
@@ -49,8 +45,8 @@ pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, e
     } else {
         webhook::check_client(config, &config_path, errors);
         // Reject an invalid CA bundle only in an established definition. Before that, it only blocks establishment.
-        let must = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
-        if let Some(why) = ca_bundle_error(config).filter(|_| must) {
+        let must_be_valid = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
+        if let Some(why) = ca_bundle_error(config).filter(|_| must_be_valid) {
             let bundle = config.get("caBundle").cloned().unwrap_or_default();
             errors.push(FieldError::invalid(config_path.child("caBundle"), bundle, why));
         }

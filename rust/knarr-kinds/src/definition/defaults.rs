@@ -13,12 +13,12 @@ pub fn validate_root(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>)
         validate_default(root, default, &path.field("default"), errors);
     }
     for (name, below) in root.properties.iter().filter(|(name, _)| name.as_str() != "metadata") {
-        check(below, &path.field("properties").key(name), errors);
+        validate_subtree(below, &path.field("properties").key(name), errors);
     }
 }
 
 /// Checks the defaults of a schema and of all below it.
-fn check(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_subtree(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         validate_default(node, default, &path.field("default"), errors);
     }
@@ -26,10 +26,10 @@ fn check(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         return;
     }
     if let Some(items) = &node.items {
-        check(items, &path.field("items"), errors);
+        validate_subtree(items, &path.field("items"), errors);
     }
     for (name, below) in &node.properties {
-        check(below, &path.field("properties").key(name), errors);
+        validate_subtree(below, &path.field("properties").key(name), errors);
     }
 }
 

@@ -16,15 +16,14 @@ use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Value, value};
-use serde::Deserialize;
 
-use crate::{build_behavior, list, text};
+use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("definition", Rule::Plain(validate_definition)), ("definitionNames", Rule::Plain(spec::validate_names))],
     defaults: &[("definition", set_defaults)],
     steps: &[("storedVersions", record_storage_version)],
-    behaviors: &[("definition", build_behavior::<DefinitionBehavior>)],
+    behaviors: &[("definition", |_| Ok(Box::new(DefinitionBehavior)))],
     ..Natives::NONE
 };
 
@@ -33,7 +32,7 @@ const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
 fn versions(definition: &Value) -> &[Value] {
-    definition.path(&["spec", "versions"]).and_then(Value::as_list).unwrap_or_default()
+    definition.list_at(&["spec", "versions"])
 }
 
 fn is_true(value: &Value, field: &str) -> bool {
@@ -42,7 +41,7 @@ fn is_true(value: &Value, field: &str) -> bool {
 
 /// Whether the definition has the condition Established=True.
 fn is_established(definition: &Value) -> bool {
-    let conditions = definition.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
+    let conditions = definition.list_at(&["status", "conditions"]);
     conditions.iter().any(|one| text(one, "type") == "Established" && text(one, "status") == "True")
 }
 
@@ -74,11 +73,11 @@ fn set_defaults(definition: &mut Value) {
 /// Adds the storage version to `status.storedVersions`, where it stays until its objects are migrated.
 fn record_storage_version(definition: &mut Value, _old: Option<&Value>) {
     let Some(name) = storage_version(definition).map(str::to_owned) else { return };
-    let known = definition.path(&["status", "storedVersions"]).and_then(Value::as_list).unwrap_or_default();
-    if !known.iter().any(|version| version.as_str() == Some(&name)) {
-        let mut known = known.to_vec();
-        known.push(Value::from(name));
-        definition.set_path(&["status", "storedVersions"], Value::List(known));
+    let stored_versions = definition.list_at(&["status", "storedVersions"]);
+    if !stored_versions.iter().any(|version| version.as_str() == Some(&name)) {
+        let mut stored_versions = stored_versions.to_vec();
+        stored_versions.push(Value::from(name));
+        definition.set_path(&["status", "storedVersions"], Value::List(stored_versions));
     }
 }
 
@@ -107,18 +106,22 @@ fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 fn validate_stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
-    let known = new.path(&["status", "storedVersions"]).cloned().unwrap_or_default();
+    let stored_versions = new.path(&["status", "storedVersions"]).cloned().unwrap_or_default();
     let path = "status.storedVersions";
-    let all = known.as_list().unwrap_or_default();
+    let all = stored_versions.items();
     if all.is_empty() {
-        errors.push(FieldError::invalid(path, known.clone(), "must have at least one stored version"));
+        errors.push(FieldError::invalid(path, stored_versions.clone(), "must have at least one stored version"));
         return;
     }
     let stored =
         versions(new).iter().filter(|version| is_true(version, "storage")).map(|version| text(version, "name"));
     // Cap the errors, because each prints the whole list. Only one storage version is valid anyway.
     for name in stored.take(8).filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
-        errors.push(FieldError::invalid(path, known.clone(), format!("must have the storage version {name}")));
+        errors.push(FieldError::invalid(
+            path,
+            stored_versions.clone(),
+            format!("must have the storage version {name}"),
+        ));
     }
     let declared = crate::index_by_field(versions(new), "name");
     for (index, version) in all.iter().enumerate() {
@@ -141,13 +144,13 @@ enum Approval {
 }
 
 fn approval_state(definition: &Value) -> Approval {
-    let said = definition.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
-    let url = said
+    let approval = definition.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
+    let url = approval
         .split_once("://")
         .is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.starts_with('/') && !rest.is_empty());
-    match said {
+    match approval {
         "" => Approval::Missing,
-        said if said.starts_with("unapproved") || url => Approval::Given,
+        approval if approval.starts_with("unapproved") || url => Approval::Given,
         _ => Approval::Invalid,
     }
 }
@@ -167,23 +170,22 @@ fn validate_approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldErr
     match approval_state(new) {
         Approval::Missing => errors.push(FieldError::required(path, format!("{begin}, {see}"))),
         Approval::Invalid => {
-            let said = new.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
+            let approval = new.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
             let detail = format!("{begin} with either a URL or a reason starting with \"unapproved\", {see}");
-            errors.push(FieldError::invalid(path, said, detail));
+            errors.push(FieldError::invalid(path, approval, detail));
         }
         Approval::Given => {}
     }
 }
 
-/// The errors of a DNS-1035 label, in one text.
+/// Validates a DNS-1035 label, and joins its errors into one message.
 fn dns_label_error(value: &str) -> Option<String> {
     let errors = formats::validate_dns1035_label(value);
     (!errors.is_empty()).then(|| errors.join(","))
 }
 
 /// Keeps a deleted definition, with a finalizer, until all objects of its kind are gone.
-#[derive(Deserialize)]
-struct DefinitionBehavior {}
+struct DefinitionBehavior;
 
 impl Behavior for DefinitionBehavior {
     fn delete(&self, old: &Value, deletion: &Deletion<'_>) -> Option<DeleteAction> {

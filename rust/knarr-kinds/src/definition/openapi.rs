@@ -10,7 +10,7 @@ use knarr_value::Value;
 
 use super::structural::{properties, subschema};
 use super::{defaults, is_true, rules, structural};
-use crate::{list, text};
+use crate::{list, required_or_invalid, text};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 
@@ -80,7 +80,7 @@ fn validate_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) 
     }
     let allowed = |name: &str| ALLOWED.iter().any(|(_, known)| *known == name);
     let zero = |inner: &Value| is_unset(inner) || *inner == Value::Bool(false);
-    if schema.as_map().into_iter().flatten().any(|(name, inner)| !allowed(name) && !zero(inner)) {
+    if schema.entries().any(|(name, inner)| !allowed(name) && !zero(inner)) {
         let names: Vec<&str> = ALLOWED.iter().map(|(name, _)| *name).collect();
         let detail = format!(
             "only [{}] fields are allowed at the root of the schema if the status subresource is enabled",
@@ -94,43 +94,44 @@ fn validate_schema(
     schema: &Value,
     path: &Path<'_>,
     root: bool,
-    place: SchemaContext<'_>,
+    context: SchemaContext<'_>,
     errors: &mut Vec<FieldError>,
 ) {
-    validate_supported(schema, path, place, errors);
+    validate_supported(schema, path, context, errors);
     let additional = schema.get("additionalProperties").filter(|inner| !inner.is_null());
     if let Some(additional) = additional {
         if properties(schema).next().is_some() && *additional != Value::Bool(true) {
             let detail = "additionalProperties and properties are mutual exclusive";
             errors.push(FieldError::forbidden(path.child("additionalProperties"), detail));
         }
-        let below = if place.in_meta {
-            SchemaContext { no_default: Some("inside additionalProperties applying to object metadata"), ..place }
+        let below = if context.in_meta {
+            SchemaContext { no_default: Some("inside additionalProperties applying to object metadata"), ..context }
         } else {
-            place
+            context
         };
         if additional.as_map().is_some() {
             validate_schema(additional, &path.field("additionalProperties"), false, below, errors);
         }
     }
     for (name, inner) in properties(schema) {
-        let typical = matches!(name, "metadata" | "kind" | "apiVersion");
-        let in_meta = place.in_meta || (typical && (root || is_true(schema, "x-kubernetes-embedded-resource")));
+        let is_resource_field = matches!(name, "metadata" | "kind" | "apiVersion");
+        let in_meta =
+            context.in_meta || (is_resource_field && (root || is_true(schema, "x-kubernetes-embedded-resource")));
         let why = format!("in top-level {name}");
-        let no_default = if root && typical { Some(why.as_str()) } else { place.no_default };
+        let no_default = if root && is_resource_field { Some(why.as_str()) } else { context.no_default };
         let here = path.field("properties");
         validate_schema(inner, &here.key(name), false, SchemaContext { no_default, in_meta }, errors);
     }
     if let Some(not) = subschema(schema, "not") {
-        validate_schema(not, &path.field("not"), false, place, errors);
+        validate_schema(not, &path.field("not"), false, context, errors);
     }
     for name in ["allOf", "oneOf", "anyOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
-            validate_schema(one, &path.field(name).index(index), false, place, errors);
+            validate_schema(one, &path.field(name).index(index), false, context, errors);
         }
     }
     if let Some(items) = subschema(schema, "items") {
-        validate_schema(items, &path.field("items"), false, place, errors);
+        validate_schema(items, &path.field("items"), false, context, errors);
     }
     validate_extensions(schema, path, errors);
     validate_map_keys(schema, path, errors);
@@ -138,12 +139,12 @@ fn validate_schema(
 }
 
 /// Rejects the JSON Schema keywords that Kubernetes does not support.
-fn validate_supported(schema: &Value, path: &Path<'_>, place: SchemaContext<'_>, errors: &mut Vec<FieldError>) {
+fn validate_supported(schema: &Value, path: &Path<'_>, context: SchemaContext<'_>, errors: &mut Vec<FieldError>) {
     let kind = text(schema, "type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
         errors.push(FieldError::not_supported(path.child("type"), kind, &TYPES));
     }
-    if let (Some(why), true) = (place.no_default, schema.get("default").is_some_and(|value| !value.is_null())) {
+    if let (Some(why), true) = (context.no_default, schema.get("default").is_some_and(|value| !value.is_null())) {
         errors.push(FieldError::forbidden(path.child("default"), format!("must not be set {why}")));
     }
     for name in ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"] {
@@ -158,7 +159,7 @@ fn validate_supported(schema: &Value, path: &Path<'_>, place: SchemaContext<'_>,
     if !list(schema, "items").is_empty() {
         errors.push(FieldError::forbidden(path.child("items"), "items must be a schema object and not an array"));
     }
-    if place.in_meta && is_true(schema, "x-kubernetes-embedded-resource") {
+    if context.in_meta && is_true(schema, "x-kubernetes-embedded-resource") {
         let detail = "must not be used inside of resource meta";
         errors.push(FieldError::forbidden(path.child("x-kubernetes-embedded-resource"), detail));
     }
@@ -183,11 +184,7 @@ fn validate_extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldEr
         let Some(given) = schema.get(name).and_then(Value::as_str) else { continue };
         if kind != wanted {
             let detail = format!("must be {wanted} if {name} is specified");
-            errors.push(if kind.is_empty() {
-                FieldError::required(path.child("type"), detail)
-            } else {
-                FieldError::invalid(path.child("type"), kind, detail)
-            });
+            errors.push(required_or_invalid(path.child("type"), kind, &detail));
         } else if let ("set", Some(items)) = (given, subschema(schema, "items")) {
             let here = path.field("items");
             let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
@@ -211,14 +208,10 @@ fn validate_extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldEr
 /// Validates `x-kubernetes-list-map-keys` against the schema of the list's items.
 fn validate_map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let keys: Vec<&str> = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str).collect();
-    let (kind, typed) = (text(schema, "x-kubernetes-list-type"), path.child("x-kubernetes-list-type"));
+    let (kind, type_path) = (text(schema, "x-kubernetes-list-type"), path.child("x-kubernetes-list-type"));
     if !keys.is_empty() && kind != "map" {
         let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
-        errors.push(if kind.is_empty() {
-            FieldError::required(typed, detail)
-        } else {
-            FieldError::invalid(typed, kind, detail)
-        });
+        errors.push(required_or_invalid(type_path, kind, detail));
     }
     let here = path.field("items");
     if matches!(kind, "map" | "set") && subschema(schema, "items").is_some_and(|items| is_true(items, "nullable")) {

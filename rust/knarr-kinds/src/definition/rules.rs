@@ -6,7 +6,7 @@ use std::sync::Arc;
 use knarr_cel::schema::{Decl, Kind};
 use knarr_schema::FieldError;
 use knarr_schema::custom::cel_types::decl;
-use knarr_schema::custom::rules::{Rule, field_path};
+use knarr_schema::custom::rules::{Rule, field_path, has_rules};
 use knarr_schema::path::Path;
 use knarr_value::{Value, value};
 
@@ -100,12 +100,12 @@ struct RuleCompiler<'a> {
 }
 
 impl RuleCompiler<'_> {
-    fn visit_schema(&mut self, schema: &Value, path: &Path<'_>, object: bool, mut place: SchemaContext) {
-        if !schema_has_rules(schema) {
+    fn visit_schema(&mut self, schema: &Value, path: &Path<'_>, object: bool, mut context: SchemaContext) {
+        if !has_rules(schema) {
             return;
         }
         let object = object || schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true));
-        let decl = place.decl.take().unwrap_or_else(|| decl(schema, object));
+        let decl = context.decl.take().unwrap_or_else(|| decl(schema, object));
         let limit = |name: &str| schema.get(name).and_then(Value::as_i64).map(|n| n.max(0) as u64);
         let is_map = schema.get("additionalProperties").is_some_and(|inner| !inner.is_null());
         let each = match text(schema, "type") {
@@ -115,7 +115,7 @@ impl RuleCompiler<'_> {
         };
         let below = |decl: Option<&Arc<Decl>>, uncorrelated| SchemaContext {
             decl: decl.cloned(),
-            count: place.count.zip(each).map(|(a, b)| a.saturating_mul(b)),
+            count: context.count.zip(each).map(|(a, b)| a.saturating_mul(b)),
             uncorrelated,
         };
         if let Some(values) = subschema(schema, "additionalProperties") {
@@ -123,13 +123,13 @@ impl RuleCompiler<'_> {
                 Kind::Map(inner) => Some(inner),
                 _ => None,
             };
-            let next = below(inner, place.uncorrelated.clone());
+            let next = below(inner, context.uncorrelated.clone());
             self.visit_schema(values, &path.field("additionalProperties"), false, next);
         }
         let here = path.field("properties");
         for (name, inner) in properties(schema) {
             let field = decl.json_field(name).filter(|field| field.name.is_some()).map(|field| &field.decl);
-            self.visit_schema(inner, &here.key(name), false, below(field, place.uncorrelated.clone()));
+            self.visit_schema(inner, &here.key(name), false, below(field, context.uncorrelated.clone()));
         }
         if let Some(items) = subschema(schema, "items") {
             let inner = match &decl.kind {
@@ -137,17 +137,17 @@ impl RuleCompiler<'_> {
                 _ => None,
             };
             let keyed = text(schema, "x-kubernetes-list-type") == "map";
-            let uncorrelated = place.uncorrelated.clone().or_else(|| (!keyed).then(|| path.text()));
+            let uncorrelated = context.uncorrelated.clone().or_else(|| (!keyed).then(|| path.text()));
             self.visit_schema(items, &path.field("items"), false, below(inner, uncorrelated));
         }
         let own = path.text();
         let clean = !self.invalid_paths.range(own.clone()..).next().is_some_and(|wrong| wrong.starts_with(&own));
         if clean && !list(schema, RULES).is_empty() {
-            self.compile_rules(schema, &path.field(RULES), &decl, &place);
+            self.compile_rules(schema, &path.field(RULES), &decl, &context);
         }
     }
 
-    fn compile_rules(&mut self, schema: &Value, path: &Path<'_>, decl: &Arc<Decl>, place: &SchemaContext) {
+    fn compile_rules(&mut self, schema: &Value, path: &Path<'_>, decl: &Arc<Decl>, context: &SchemaContext) {
         if !decl.has_known_type() {
             let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to \
                           convert structural schema to CEL declarations";
@@ -155,7 +155,7 @@ impl RuleCompiler<'_> {
             return;
         }
         // Without a limit, there are at most as many values as fit into a request.
-        let count = place.count.unwrap_or(REQUEST_BYTES_MAX / (decl.bytes_min + 1));
+        let count = context.count.unwrap_or(REQUEST_BYTES_MAX / (decl.bytes_min + 1));
         for (index, given) in list(schema, RULES).iter().enumerate() {
             let at = path.index(index);
             let rule = Rule::compile(given, schema, decl);
@@ -177,11 +177,8 @@ impl RuleCompiler<'_> {
             }
             match &rule.message {
                 Some(Ok(expression)) => {
-                    self.add_cost(
-                        at.child("messageExpression"),
-                        "estimated messageExpression cost",
-                        expression.cost_max(),
-                    );
+                    let cost = expression.cost_max();
+                    self.add_cost(at.child("messageExpression"), "estimated messageExpression cost", cost);
                 }
                 Some(Err(why)) => {
                     self.errors.push(FieldError::invalid(at.child("messageExpression"), shown(), why.as_str()));
@@ -189,7 +186,7 @@ impl RuleCompiler<'_> {
                 None => {}
             }
             if rule.is_transition() {
-                if let Some(within) = &place.uncorrelated {
+                if let Some(within) = &context.uncorrelated {
                     let detail =
                         format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {within}");
                     self.errors.push(FieldError::invalid(at.child("rule"), text(given, "rule"), detail));
@@ -210,12 +207,6 @@ impl RuleCompiler<'_> {
             self.costly.push((path, cost));
         }
     }
-}
-
-fn schema_has_rules(schema: &Value) -> bool {
-    !list(schema, RULES).is_empty()
-        || ["additionalProperties", "items"].iter().any(|name| subschema(schema, name).is_some_and(schema_has_rules))
-        || properties(schema).any(|(_, inner)| schema_has_rules(inner))
 }
 
 fn cost_limit_message(what: &str, cost: u64, limit: u64) -> String {

@@ -12,7 +12,7 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::{Map, Value, value};
 
 use super::{dns_label_error, is_established, is_true, openapi};
-use crate::{list, text};
+use crate::{check_enum, list, required_or_invalid, text};
 
 const NULL: &Value = &Value::Null;
 
@@ -32,11 +32,7 @@ pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
     } else if !group.contains('.') {
         errors.push(FieldError::invalid(path.child("group"), group, "should be a domain with at least one dot"));
     }
-    match text(spec, "scope") {
-        "" => errors.push(FieldError::required(path.child("scope"), "")),
-        "Cluster" | "Namespaced" => {}
-        other => errors.push(FieldError::not_supported(path.child("scope"), other, &["Cluster", "Namespaced"])),
-    }
+    check_enum(text(spec, "scope"), &["Cluster", "Namespaced"], &path.field("scope"), errors);
     validate_versions(spec, path, errors);
     let given = spec.get("names").unwrap_or(NULL);
     let here = path.field("names");
@@ -234,10 +230,8 @@ fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
         }
         let (kind, format, json_path) = (text(column, "type"), text(column, "format"), text(column, "jsonPath"));
         let detail = format!("must be one of {}", TYPES.join(","));
-        if kind.is_empty() {
-            errors.push(FieldError::required(here.child("type"), detail));
-        } else if !TYPES.contains(&kind) {
-            errors.push(FieldError::invalid(here.child("type"), kind, detail));
+        if !TYPES.contains(&kind) {
+            errors.push(required_or_invalid(here.child("type"), kind, &detail));
         }
         if !format.is_empty() && !FORMATS.contains(&format) {
             let detail = format!("must be one of {}", FORMATS.join(","));

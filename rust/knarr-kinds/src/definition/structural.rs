@@ -9,7 +9,7 @@ use knarr_schema::rules::is_unset;
 use knarr_value::{Value, pattern};
 
 use super::is_true;
-use crate::{list, text};
+use crate::{list, required_or_invalid, text};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
@@ -69,28 +69,24 @@ fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &m
     let first = list(schema, "allOf").first();
     let skip_nested = first.is_some_and(|one| is_int_or_string(list(one, "anyOf")));
     validate_combinators(schema, is_int_or_string(list(schema, "anyOf")), skip_nested, path, errors);
-    let typed = path.child("type");
+    let type_path = path.child("type");
     if embedded && kind != "object" {
         let detail = "must be object if x-kubernetes-embedded-resource is true";
-        errors.push(if kind.is_empty() {
-            FieldError::required(typed.as_str(), detail)
-        } else {
-            FieldError::invalid(typed.as_str(), kind, detail)
-        });
+        errors.push(required_or_invalid(type_path.clone(), kind, detail));
     } else if kind.is_empty() && !int_or_string && !preserve {
         let detail = match level {
             Level::Root => "must not be empty at the root",
             Level::Item => "must not be empty for specified array items",
             Level::Field => "must not be empty for specified object fields",
         };
-        errors.push(FieldError::required(typed.as_str(), detail));
+        errors.push(FieldError::required(type_path.as_str(), detail));
     }
     if embedded && additional.is_some() {
         let detail = "must not be used if x-kubernetes-embedded-resource is set";
         errors.push(FieldError::forbidden(path.child("additionalProperties"), detail));
     }
     if level == Level::Root && !kind.is_empty() && kind != "object" {
-        errors.push(FieldError::invalid(typed, kind, "must be object at the root"));
+        errors.push(FieldError::invalid(type_path, kind, "must be object at the root"));
     }
     validate_resource_fields(schema, level, level == Level::Root || embedded, path, errors);
     if embedded && !preserve && properties(schema).next().is_none() {
@@ -119,7 +115,7 @@ fn validate_resource_fields(schema: &Value, level: Level, object: bool, path: &P
         "properties" => properties(metadata).all(|(name, _)| matches!(name, "name" | "generateName")),
         _ => is_unset(inner) || *inner == Value::Bool(false),
     };
-    if level == Level::Root && !metadata.as_map().into_iter().flatten().all(|(name, inner)| harmless(name, inner)) {
+    if level == Level::Root && !metadata.entries().all(|(name, inner)| harmless(name, inner)) {
         let detail = "must not specify anything other than name and generateName, but metadata is implicitly specified";
         errors.push(FieldError::forbidden(here.text(), detail));
     }
@@ -131,17 +127,14 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
     matches!(alternatives, [first, second] if only(first, "integer") && only(second, "string"))
 }
 
-/// `skip` exempts `anyOf` if it only expresses int-or-string. `skip_nested` does so within the first `allOf`.
+/// Validates the combinators and the pattern of a schema. `skip` exempts an `anyOf` that only expresses int-or-string.
+/// `skip_nested` exempts such an `anyOf` within the first `allOf`.
 fn validate_combinators(schema: &Value, skip: bool, skip_nested: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
             if name != "anyOf" || !skip {
-                validate_nested(
-                    one,
-                    name == "allOf" && index == 0 && skip_nested,
-                    &path.field(name).index(index),
-                    errors,
-                );
+                let skip = name == "allOf" && index == 0 && skip_nested;
+                validate_nested(one, skip, &path.field(name).index(index), errors);
             }
         }
     }
@@ -234,12 +227,7 @@ fn validate_mentioned_fields(
     }
     for (name, inner) in properties(schema) {
         let below = structure.path(&["properties", name]);
-        validate_mentioned_fields(
-            inner,
-            below,
-            &at.field("properties").key(name),
-            &by.field("properties").key(name),
-            errors,
-        );
+        let (at, by) = (at.field("properties"), by.field("properties"));
+        validate_mentioned_fields(inner, below, &at.key(name), &by.key(name), errors);
     }
 }

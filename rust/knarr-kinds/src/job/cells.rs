@@ -2,11 +2,11 @@
 
 use knarr_value::{Value, time::Timestamp};
 
-use knarr_schema::table::cells::{self, list, number};
+use knarr_schema::table::cells::{self, number};
 use knarr_schema::table::{Row, human_duration, time_since};
 
 pub fn status_cell(row: &Row<'_>) -> Value {
-    let conditions = list(row.object, &["status", "conditions"]);
+    let conditions = row.object.list_at(&["status", "conditions"]);
     let has = |name: &str| conditions.iter().any(|c| c.str_at(&["type"]) == name && c.str_at(&["status"]) == "True");
     let deleting = row.object.path(&["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null());
     // The first condition that holds is shown.

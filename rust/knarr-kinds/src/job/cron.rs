@@ -82,7 +82,7 @@ impl Schedule {
         }
         if let Some(period) = text.strip_prefix("@every ") {
             let nanoseconds =
-                duration::parse(period).map_err(|words| format!("failed to parse duration {text}: {words}"))?;
+                duration::parse(period).map_err(|message| format!("failed to parse duration {text}: {message}"))?;
             return Ok(Schedule::Every(u64::try_from(nanoseconds / 1_000_000_000).unwrap_or(0).max(1)));
         }
         if text.starts_with('@') {
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn errors_read_as_in_kubernetes() {
-        for (text, words) in [
+        for (text, message) in [
             ("", "empty spec string"),
             ("* * * *", "expected exactly 5 fields, found 4: [* * * *]"),
             ("60 * * * *", "end of range (60) above maximum (59): 60"),
@@ -249,7 +249,7 @@ mod tests {
             ("@every x", "failed to parse duration @every x: time: invalid duration \"x\""),
             ("TZ=Mars/Base * * * * *", "provided bad location Mars/Base: unknown time zone Mars/Base"),
         ] {
-            assert_eq!(Schedule::parse(text), Err(words.to_owned()), "{text}");
+            assert_eq!(Schedule::parse(text), Err(message.to_owned()), "{text}");
         }
     }
 }

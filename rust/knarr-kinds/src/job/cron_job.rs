@@ -8,8 +8,8 @@ use knarr_value::Value;
 /// Checks a schedule that is not empty.
 pub fn validate_schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
-    if let Err(words) = Schedule::parse(text) {
-        errors.push(FieldError::invalid(scope.path.text(), text, words));
+    if let Err(message) = Schedule::parse(text) {
+        errors.push(FieldError::invalid(scope.path.text(), text, message));
     }
     if text.contains("TZ") {
         let detail = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";

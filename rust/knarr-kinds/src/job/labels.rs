@@ -11,8 +11,8 @@ pub const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 pub const OLD_UID_LABEL: &str = "controller-uid";
 pub const OLD_NAME_LABEL: &str = "job-name";
 
-/// Sets selector and labels of a new Job, unless it has its own selector (`manualSelector`). Values from the user are
-/// kept; if they do not fit, the rules refuse them.
+/// Generates the selector and labels of a new Job, unless `manualSelector` is set. Values from the user are kept, and
+/// validation rejects them if they are wrong.
 pub fn generate_selector(job: &mut Value, _: Option<&Value>) {
     if job.path(&["spec", "manualSelector"]).and_then(Value::as_bool) == Some(true) {
         return;

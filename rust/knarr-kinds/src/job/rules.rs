@@ -9,7 +9,7 @@ use knarr_schema::error::quote;
 use knarr_schema::path::Path;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope, is_unset};
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::{LabelSelector, Map, Value};
 
 const POLICY_RULES_MAX: usize = 20;
@@ -54,11 +54,11 @@ const FAILURE_RULE: &[&str] = &["action", "onExitCodes", "onPodConditions"];
 const SUCCESS_RULE: &[&str] = &["succeededIndexes", "succeededCount"];
 
 /// Formats a value for errors like Go's internal struct, with Go's names and every field.
-pub(super) fn to_go_struct(value: &Value, holder: &str) -> Value {
+pub(super) fn to_go_struct(value: &Value, parent_field: &str) -> Value {
     match value {
-        Value::List(items) => items.iter().map(|item| to_go_struct(item, holder)).collect(),
+        Value::List(items) => items.iter().map(|item| to_go_struct(item, parent_field)).collect(),
         Value::Map(map) => {
-            let fields = match GO_STRUCT_FIELDS.iter().find(|(name, _)| *name == holder) {
+            let fields = match GO_STRUCT_FIELDS.iter().find(|(name, _)| *name == parent_field) {
                 Some((_, fields)) => *fields,
                 None if map.contains_key("action") => FAILURE_RULE,
                 None => SUCCESS_RULE,
@@ -66,10 +66,8 @@ pub(super) fn to_go_struct(value: &Value, holder: &str) -> Value {
             let mut out = Map::with_capacity(fields.len());
             for field in fields {
                 let (first, rest) = field.split_at(1);
-                out.insert(
-                    format!("{}{rest}", first.to_ascii_uppercase()),
-                    to_go_struct(map.get(field).unwrap_or(&NULL), field),
-                );
+                let go_name = format!("{}{rest}", first.to_ascii_uppercase());
+                out.insert(go_name, to_go_struct(map.get(field).unwrap_or(&NULL), field));
             }
             Value::Map(out)
         }
@@ -161,25 +159,9 @@ pub fn validate_host_names(scope: &Scope<'_>, errors: &mut Errors) {
 
 /// Checks that `managedBy` has the form `domain/path`.
 pub fn validate_managed_by(scope: &Scope<'_>, errors: &mut Errors) {
-    let (given, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
-    match given.split_once('/') {
-        _ if given.is_empty() => errors.push(FieldError::required(path.clone(), "")),
-        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
-            for message in formats::validate_dns1123_subdomain(domain) {
-                errors.push(FieldError::invalid(path.clone(), domain, message));
-            }
-            if !rest.bytes().all(|b| b.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&b)) {
-                let detail = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
-                errors.push(FieldError::invalid(path.clone(), rest, detail));
-            }
-        }
-        _ => {
-            let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-            errors.push(FieldError::invalid(path.clone(), given, detail));
-        }
-    }
-    if given.len() > MANAGED_BY_BYTES_MAX {
-        errors.push(FieldError::too_long(path, MANAGED_BY_BYTES_MAX));
+    crate::ingress::validate_domain_prefixed_path(scope, errors);
+    if scope.value.as_str().unwrap_or("").len() > MANAGED_BY_BYTES_MAX {
+        errors.push(FieldError::too_long(scope.path.text(), MANAGED_BY_BYTES_MAX));
     }
 }
 
@@ -211,21 +193,12 @@ pub fn validate_failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
         }
         let patterns = list(rule, "onPodConditions");
         validate_condition_patterns(patterns, &path.field("onPodConditions"), errors);
-        match (codes.is_some(), !patterns.is_empty()) {
-            (true, true) => {
-                errors.push(error_without_value(
-                    path.text(),
-                    "specifying both OnExitCodes and OnPodConditions is not supported",
-                ));
-            }
-            (false, false) => {
-                errors.push(error_without_value(
-                    path.text(),
-                    "specifying one of OnExitCodes and OnPodConditions is required",
-                ));
-            }
-            _ => {}
-        }
+        let detail = match (codes.is_some(), !patterns.is_empty()) {
+            (true, true) => "specifying both OnExitCodes and OnPodConditions is not supported",
+            (false, false) => "specifying one of OnExitCodes and OnPodConditions is required",
+            _ => continue,
+        };
+        errors.push(error_without_value(path.text(), detail));
     }
 }
 
@@ -236,9 +209,7 @@ fn validate_condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut
     for (index, pattern) in patterns.iter().enumerate() {
         let path = path.index(index);
         let kind = text(pattern, "type");
-        for message in formats::validate_qualified_name(kind) {
-            errors.push(FieldError::invalid(path.child("type"), kind, message));
-        }
+        check_format(formats::validate_qualified_name, kind, &path.field("type"), errors);
         validate_enum(text(pattern, "status"), &STATUSES, path.child("status"), errors);
     }
 }
@@ -297,13 +268,13 @@ pub fn validate_success_policy(scope: &Scope<'_>, errors: &mut Errors) {
             let detail = "at least one of succeededCount or succeededIndexes must be specified";
             errors.push(FieldError::required(path.text(), detail));
         }
-        let mut named = None;
+        let mut index_count = None;
         if let Some(indexes) = indexes {
             if indexes.len() > INDEXES_BYTES_MAX {
                 errors.push(FieldError::too_long(path.child("succeededIndexes"), INDEXES_BYTES_MAX));
             }
-            named = Some(count_indexes(indexes, completions).unwrap_or_else(|words| {
-                let detail = format!("error parsing succeededIndexes: {words}");
+            index_count = Some(count_indexes(indexes, completions).unwrap_or_else(|message| {
+                let detail = format!("error parsing succeededIndexes: {message}");
                 errors.push(FieldError::invalid(path.child("succeededIndexes"), indexes, detail));
                 0
             }));
@@ -318,9 +289,9 @@ pub fn validate_success_policy(scope: &Scope<'_>, errors: &mut Errors) {
         if count > completions {
             refuse(format!("must be less than or equal to {completions} (the number of specified completions)"));
         }
-        if let Some(named) = named.filter(|named| count > *named) {
+        if let Some(index_count) = index_count.filter(|index_count| count > *index_count) {
             refuse(format!(
-                "must be less than or equal to {named} (the number of indexes in the specified succeededIndexes field)"
+                "must be less than or equal to {index_count} (the number of indexes in the specified succeededIndexes field)"
             ));
         }
     }

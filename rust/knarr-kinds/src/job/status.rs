@@ -105,26 +105,30 @@ fn validate_uncounted(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
 /// Checks that Complete and Failed agree with the other conditions and with the timestamps.
 fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let complete = update.has_condition("Complete");
-    let turned = update.condition_changed("Complete");
-    if (turned || update.condition_changed("Failed")) && complete && update.has_condition("Failed") {
+    let complete_changed = update.condition_changed("Complete");
+    if (complete_changed || update.condition_changed("Failed")) && complete && update.has_condition("Failed") {
         errors.push(update.invalid_conditions("cannot set Complete=True and Failed=true conditions"));
     }
-    if (turned || update.condition_changed("FailureTarget")) && complete && update.has_condition("FailureTarget") {
+    if (complete_changed || update.condition_changed("FailureTarget"))
+        && complete
+        && update.has_condition("FailureTarget")
+    {
         errors.push(update.invalid_conditions("cannot set Complete=True and FailureTarget=true conditions"));
     }
-    let timed = update.has_field("completionTime");
-    if turned || update.field_changed("completionTime") {
-        if timed && !complete {
+    let has_completion_time = update.has_field("completionTime");
+    if complete_changed || update.field_changed("completionTime") {
+        if has_completion_time && !complete {
             let detail = "cannot set completionTime when there is no Complete=True condition";
             errors.push(update.invalid("completionTime", detail));
         }
-        if !timed && complete {
+        if !has_completion_time && complete {
             errors.push(update.required("completionTime", "completionTime is required for Complete jobs"));
         }
     }
     // Canonical times can be compared as text.
     let reversed = text(update.new, "completionTime") < text(update.new, "startTime");
-    if (update.field_changed("startTime") || update.field_changed("completionTime")) && timed && reversed {
+    if (update.field_changed("startTime") || update.field_changed("completionTime")) && has_completion_time && reversed
+    {
         errors.push(update.invalid("completionTime", "must be equal to or after `startTime`"));
     }
     if (update.condition_changed("Failed") || update.field_changed("failedIndexes"))
@@ -135,7 +139,7 @@ fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<Fiel
             update.invalid_conditions("cannot set Failed=True condition without the FailureTarget=true condition"),
         );
     }
-    if (turned || update.condition_changed("SuccessCriteriaMet"))
+    if (complete_changed || update.condition_changed("SuccessCriteriaMet"))
         && complete
         && !update.has_condition("SuccessCriteriaMet")
     {
@@ -153,9 +157,9 @@ fn validate_finished(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     if (ended || update.field_changed("active")) && update.counter_value("active") > 0 {
         errors.push(update.invalid("active", "active>0 is invalid for finished job"));
     }
-    let never = update.spec.get("suspend").and_then(Value::as_bool) == Some(true)
+    let never_starts = update.spec.get("suspend").and_then(Value::as_bool) == Some(true)
         && update.spec.get("completions").and_then(Value::as_i64) == Some(0);
-    if (ended || update.field_changed("startTime")) && !never && !update.has_field("startTime") {
+    if (ended || update.field_changed("startTime")) && !never_starts && !update.has_field("startTime") {
         errors.push(update.required("startTime", "startTime is required for finished job"));
     }
     let pods = update.new.get("uncountedTerminatedPods").unwrap_or(&NULL);
@@ -174,8 +178,8 @@ fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let limited = update.spec.get("backoffLimitPerIndex").is_some_and(|limit| !limit.is_null());
     let (completed, failed) = (text(update.new, "completedIndexes"), text(update.new, "failedIndexes"));
     if update.field_changed("completedIndexes") {
-        if let Some(Err(words)) = completions.map(|n| count_indexes(completed, n)) {
-            errors.push(update.invalid("completedIndexes", format!("error parsing completedIndexes: {words}")));
+        if let Some(Err(message)) = completions.map(|n| count_indexes(completed, n)) {
+            errors.push(update.invalid("completedIndexes", format!("error parsing completedIndexes: {message}")));
         }
         if !completed.is_empty() && !indexed {
             let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
@@ -183,8 +187,8 @@ fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
         }
     }
     if update.field_changed("failedIndexes") {
-        if let (true, Some(Err(words))) = (limited, completions.map(|n| count_indexes(failed, n))) {
-            errors.push(update.invalid("failedIndexes", format!("error parsing failedIndexes: {words}")));
+        if let (true, Some(Err(message))) = (limited, completions.map(|n| count_indexes(failed, n))) {
+            errors.push(update.invalid("failedIndexes", format!("error parsing failedIndexes: {message}")));
         }
         if !limited && update.has_field("failedIndexes") {
             let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
@@ -240,7 +244,7 @@ fn validate_success_criteria(update: &StatusUpdate<'_>, errors: &mut Vec<FieldEr
     }
 }
 
-/// Terminal conditions and counts must not be reverted.
+/// Checks that terminal conditions, counters and timestamps are not reverted.
 fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     for condition in ["Failed", "Complete", "FailureTarget"] {
         if update.had_condition(condition) && !update.has_condition(condition) {

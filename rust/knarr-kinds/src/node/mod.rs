@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::{list, none_if_empty, text_or};
-use knarr_schema::{FieldError, Natives, formats};
-use knarr_value::Value;
+use knarr_schema::table::cells::{none_if_empty, text_or};
+use knarr_schema::{FieldError, Natives, check_format, formats};
+use knarr_value::{Value, value};
 
-use crate::{build_behavior, build_plugin, text};
+use crate::{build_behavior, build_plugin, check_enum, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -30,7 +30,7 @@ pub const NATIVES: Natives = Natives {
         ("node.containerRuntime", |row| text_or(row, &["status", "nodeInfo", "containerRuntimeVersion"], "<unknown>")),
     ],
     plugins: &[
-        ("NodeRestriction", build_plugin::<restriction::NodeRestriction>),
+        ("NodeRestriction", |settings| without_settings(settings, restriction::NodeRestriction)),
         ("TaintNodesByCondition", build_plugin::<taint::TaintNodesByCondition>),
     ],
     behaviors: &[("node", build_behavior::<ranges::PodCidrAllocator>)],
@@ -41,31 +41,21 @@ pub const NATIVES: Natives = Natives {
 fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let list = metadata.field("taints");
-    let taints = scope.value.path(&["spec", "taints"]).and_then(Value::as_list).unwrap_or(&[]);
+    let taints = scope.value.list_at(&["spec", "taints"]);
     let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
         let place = list.index(index);
         let (key, value, effect) = (text(taint, "key"), text(taint, "value"), text(taint, "effect"));
-        for message in formats::validate_qualified_name(key) {
-            errors.push(FieldError::invalid(place.child("key"), key, message));
-        }
+        check_format(formats::validate_qualified_name, key, &place.field("key"), errors);
         let messages = formats::validate_label_value(value);
         if !messages.is_empty() {
             errors.push(FieldError::invalid(place.child("value"), value, messages.join(";")));
         }
-        let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-        if effect.is_empty() {
-            errors.push(FieldError::required(place.child("effect"), ""));
-        } else if !effects.contains(&effect) {
-            errors.push(FieldError::not_supported(place.child("effect"), effect, &effects));
-        }
+        check_enum(effect, &["NoSchedule", "PreferNoSchedule", "NoExecute"], &place.field("effect"), errors);
         if !seen.insert((key, effect)) {
-            let mut shown = knarr_value::Map::new();
-            shown.insert("Key", key);
-            shown.insert("Value", value);
-            shown.insert("Effect", effect);
-            shown.insert("TimeAdded", taint.get("timeAdded").cloned().unwrap_or_default());
-            let mut error = FieldError::duplicate(place.text(), Value::Map(shown));
+            let shown =
+                value!({"Key": key, "Value": value, "Effect": effect, "TimeAdded": taint.get("timeAdded").cloned()});
+            let mut error = FieldError::duplicate(place.text(), shown);
             error.detail = "taints must be unique by key and effect pair".into();
             errors.push(error);
         }
@@ -74,7 +64,7 @@ fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 fn node_status_cell(row: &Row<'_>) -> Value {
     // If there are several conditions of a type, the last one counts.
-    let ready = list(row.object, &["status", "conditions"]).iter().rev().find(|c| c.str_at(&["type"]) == "Ready");
+    let ready = row.object.list_at(&["status", "conditions"]).iter().rev().find(|c| c.str_at(&["type"]) == "Ready");
     let mut status = match ready.map(|c| c.str_at(&["status"])) {
         Some("True") => "Ready",
         Some(_) => "NotReady",
@@ -105,6 +95,6 @@ fn node_roles_cell(row: &Row<'_>) -> Value {
 }
 
 fn node_address_cell(row: &Row<'_>, kind: &str) -> Value {
-    let found = list(row.object, &["status", "addresses"]).iter().find(|a| a.str_at(&["type"]) == kind);
+    let found = row.object.list_at(&["status", "addresses"]).iter().find(|a| a.str_at(&["type"]) == kind);
     found.map_or("<none>", |a| a.str_at(&["address"])).into()
 }

@@ -39,7 +39,7 @@ const RANDOM_TRIES: usize = 32;
 pub struct PodCidrAllocator {
     ranges: Option<(Cidr, u8)>,
     /// The index of the range to try next.
-    turn: AtomicU64,
+    next_index: AtomicU64,
     /// The ranges recently offered to Nodes. Each entry packs 32 bits of the uid's hash and the range's first address.
     offered: Vec<AtomicU64>,
 }
@@ -48,7 +48,6 @@ pub struct PodCidrAllocator {
 #[serde(rename_all = "camelCase")]
 struct Settings {
     /// The network of all pods, and the prefix length of each node's range. None: Nodes get no ranges.
-    #[serde(default)]
     pod_ranges: Option<(Network, u8)>,
 }
 
@@ -63,7 +62,7 @@ impl TryFrom<Settings> for PodCidrAllocator {
             Ok((Cidr::new(cluster.address, cluster.prefix), node_prefix))
         });
         let offered = (0..OFFERS_MAX).map(|_| AtomicU64::new(0)).collect();
-        Ok(Self { ranges: ranges.transpose()?, turn: AtomicU64::new(0), offered })
+        Ok(Self { ranges: ranges.transpose()?, next_index: AtomicU64::new(0), offered })
     }
 }
 
@@ -123,7 +122,7 @@ impl fmt::Display for Cidr {
 
 /// The ranges in a Node's spec.
 fn pod_cidrs(node: &Value) -> Vec<&str> {
-    let listed = node.path(&["spec", "podCIDRs"]).and_then(Value::as_list).unwrap_or(&[]);
+    let listed = node.list_at(&["spec", "podCIDRs"]);
     let listed: Vec<&str> = listed.iter().filter_map(Value::as_str).filter(|text| !text.is_empty()).collect();
     match node.str_at(&["spec", "podCIDR"]) {
         one if listed.is_empty() && !one.is_empty() => vec![one],
@@ -149,9 +148,9 @@ pub fn sync_pod_cidrs(node: &mut Value, old: Option<&Value>) {
 
 /// Checks that new or changed `podCIDRs` have one range per IP family, so that no node can reserve all ranges.
 pub fn validate_one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let ranges = scope.value.as_list().unwrap_or_default();
-    let sixes = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
-    if scope.old != Some(scope.value) && (sixes > 1 || ranges.len() - sixes > 1) {
+    let ranges = scope.value.items();
+    let ipv6_count = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
+    if scope.old != Some(scope.value) && (ipv6_count > 1 || ranges.len() - ipv6_count > 1) {
         let detail = "may specify no more than one CIDR for each IP family";
         errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), detail));
     }
@@ -188,8 +187,8 @@ impl Behavior for PodCidrAllocator {
         };
         let mut claims = Claims { holder: metadata::name(node).to_owned(), ..Claims::default() };
         let networks: Vec<Cidr> = std::iter::once(configured).chain(added_networks(cluster, size)).collect();
-        let asked: Vec<String> = pod_cidrs(node).into_iter().map(str::to_owned).collect();
-        let Some(first) = asked.first() else {
+        let requested: Vec<String> = pod_cidrs(node).into_iter().map(str::to_owned).collect();
+        let Some(first) = requested.first() else {
             if !needs_pod_cidr(node) {
                 return Ok(claims);
             }
@@ -202,7 +201,7 @@ impl Behavior for PodCidrAllocator {
             return Ok(claims);
         };
         // Ignore ranges of another address family and invalid ones, because they are not from this cluster's network.
-        for one in asked.iter().filter_map(|text| Cidr::parse(text)) {
+        for one in requested.iter().filter_map(|text| Cidr::parse(text)) {
             if !networks.iter().any(|all| one.overlaps(*all)) {
                 // Accept a range outside the pod networks, and reserve it if possible: its network may be added later.
                 claims.take.extend((one.prefix == size && !one.is_taken(cluster)).then(|| one.allocation_key()));
@@ -236,8 +235,8 @@ impl Behavior for PodCidrAllocator {
 
 impl PodCidrAllocator {
     /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
-    /// different ones. If the Node has just lost a race for a range, another master is at the same position, so this
-    /// one jumps elsewhere.
+    /// different ones. If the Node has just lost a race for a range, another master is at the same position, so the
+    /// search starts at a random range.
     fn next_free_range(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
         let span = Cidr::address_count(size);
         let count = Cidr::address_count(all.prefix) / span;
@@ -249,10 +248,10 @@ impl PodCidrAllocator {
         let has_lost = last >> 32 == hash >> 32 && Cidr { first: last as u32, prefix: size }.is_taken(cluster);
 
         let random = (0..if has_lost { RANDOM_TRIES } else { 0 }).map(|_| cluster.random());
-        let turn = self.turn.load(Ordering::Relaxed);
-        let mut offsets = random.chain(turn..turn + count).map(|offset| offset % count);
+        let next_index = self.next_index.load(Ordering::Relaxed);
+        let mut offsets = random.chain(next_index..next_index + count).map(|offset| offset % count);
         let offset = offsets.find(|offset| !at(*offset).is_taken(cluster))?;
-        self.turn.store((offset + 1) % count, Ordering::Relaxed);
+        self.next_index.store((offset + 1) % count, Ordering::Relaxed);
         offered.store((hash >> 32 << 32) | u64::from(at(offset).first), Ordering::Relaxed);
         Some(at(offset))
     }

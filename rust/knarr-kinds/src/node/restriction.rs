@@ -9,13 +9,10 @@ use knarr_schema::error::quote;
 use knarr_schema::rules::NULL;
 use knarr_schema::rules::immutable::{semantic_eq, semantic_eq_except};
 use knarr_value::Value;
-use serde::Deserialize;
 
 use crate::list;
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NodeRestriction {}
+pub struct NodeRestriction;
 
 /// The claim fields that a kubelet changes when it expands a volume, and those that the server changes on every write.
 const EXPANSION_FIELDS: [[&str; 2]; 6] = [
@@ -147,7 +144,7 @@ fn admit_mirror_pod(request: &AdmissionRequest<'_>, node: &str, pod: &Value, rea
     if pod.str_at(&["spec", "nodeName"]) != node {
         return deny(format!("node \"{node}\" can only create pods with spec.nodeName set to itself"));
     }
-    let owners = pod.path(&["metadata", "ownerReferences"]).and_then(Value::as_list).unwrap_or(&[]);
+    let owners = pod.list_at(&["metadata", "ownerReferences"]);
     let [owner] = owners else {
         let word = if owners.is_empty() { "an" } else { "a single" };
         return deny(format!("node \"{node}\" can only create pods with {word} owner reference set to itself"));

@@ -17,7 +17,7 @@ impl Plugin for TaintNodesByCondition {
         if request.operation != Operation::Create || !request.subresource.is_empty() {
             return Ok(());
         }
-        let taints = node.path(&["spec", "taints"]).and_then(Value::as_list).unwrap_or_default();
+        let taints = node.list_at(&["spec", "taints"]);
         let same =
             |taint: &Value| taint.str_at(&["key"]) == self.not_ready && taint.str_at(&["effect"]) == "NoSchedule";
         if !taints.iter().any(same) {

@@ -13,17 +13,13 @@ use knarr_value::Value;
 
 use super::CONTAINER_LISTS;
 use super::profiles::{APPARMOR, SECCOMP_CONTAINER, SECCOMP_POD};
-use crate::{list, text};
+use crate::{annotation, list, text};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 fn annotations(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
     let map = pod.path(&["metadata", "annotations"]).and_then(Value::as_map);
     map.into_iter().flatten().map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()))
-}
-
-fn annotation<'v>(pod: &'v Value, key: &str) -> Option<&'v str> {
-    pod.path(&["metadata", "annotations", key])?.as_str()
 }
 
 /// Validates a Pod's annotations. Mirror pod and AppArmor annotations are immutable.
@@ -84,7 +80,7 @@ fn is_deletion_cost(text: &str) -> bool {
 
 fn seccomp_errors(profile: &str) -> Vec<String> {
     match profile.strip_prefix("localhost/") {
-        Some(file) => formats::by_name("localDescendingPath").map(|check| check(file)).unwrap_or_default(),
+        Some(file) => formats::validate_local_descending_path(file),
         None if matches!(profile, "runtime/default" | "docker/default" | "unconfined") => Vec::new(),
         None => vec!["must be a valid seccomp profile".to_owned()],
     }

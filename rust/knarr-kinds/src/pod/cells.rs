@@ -1,7 +1,7 @@
 //! The computed table cells of a Pod. One pass over the container statuses computes the ready count, the status and the
 //! restarts together, like `printPod` of kube-apiserver 1.34.
 
-use knarr_schema::table::cells::{list, number};
+use knarr_schema::table::cells::number;
 use knarr_schema::table::{Row, time_since};
 use knarr_value::Value;
 
@@ -18,7 +18,7 @@ fn bool_field(value: &Value, key: &str) -> bool {
 }
 
 fn has_condition(object: &Value, name: &str) -> bool {
-    let status = list(object, &["status", "conditions"]).iter().find(|c| c.str_at(&["type"]) == name);
+    let status = object.list_at(&["status", "conditions"]).iter().find(|c| c.str_at(&["type"]) == name);
     status.is_some_and(|c| c.str_at(&["status"]) == "True")
 }
 
@@ -35,19 +35,19 @@ fn summarize(pod: &Value) -> Summary {
     let own_reason = pod.str_at(&["status", "reason"]);
     let mut reason = if own_reason.is_empty() { phase } else { own_reason }.to_owned();
     let gated = |c: &&Value| c.str_at(&["type"]) == "PodScheduled" && c.str_at(&["reason"]) == "SchedulingGated";
-    if list(pod, &["status", "conditions"]).iter().any(|c| gated(&c)) {
+    if pod.list_at(&["status", "conditions"]).iter().any(|c| gated(&c)) {
         reason = "SchedulingGated".into();
     }
-    let inits = list(pod, &["spec", "initContainers"]);
+    let inits = pod.list_at(&["spec", "initContainers"]);
     let by_name = crate::index_by_field(inits, "name");
     let restartable = |name: &str| by_name.get(name).is_some_and(|c| c.str_at(&["restartPolicy"]) == "Always");
-    let total = list(pod, &["spec", "containers"]).len()
+    let total = pod.list_at(&["spec", "containers"]).len()
         + inits.iter().filter(|c| c.str_at(&["restartPolicy"]) == "Always").count();
     let (mut ready, mut restarts, mut sidecar_restarts) = (0, 0, 0);
     // RFC 3339 times in UTC with whole seconds can be compared as text.
     let (mut last, mut sidecar_last) = (String::new(), String::new());
     let mut initializing = false;
-    for (i, status) in list(pod, &["status", "initContainerStatuses"]).iter().enumerate() {
+    for (i, status) in pod.list_at(&["status", "initContainerStatuses"]).iter().enumerate() {
         let sidecar = restartable(status.str_at(&["name"]));
         let count = number(status, &["restartCount"]);
         let finished = status.str_at(&["lastState", "terminated", "finishedAt"]);
@@ -78,7 +78,7 @@ fn summarize(pod: &Value) -> Summary {
     if !initializing || has_condition(pod, "Initialized") {
         (restarts, last) = (sidecar_restarts, sidecar_last);
         let mut running = false;
-        for status in list(pod, &["status", "containerStatuses"]).iter().rev() {
+        for status in pod.list_at(&["status", "containerStatuses"]).iter().rev() {
             restarts += number(status, &["restartCount"]);
             keep_latest(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
             let waiting = status.str_at(&["state", "waiting", "reason"]);
@@ -131,16 +131,16 @@ pub fn restarts_cell(row: &Row<'_>) -> Value {
 }
 
 pub fn ip_cell(row: &Row<'_>) -> Value {
-    let first = list(row.object, &["status", "podIPs"]).first().map(|p| p.str_at(&["ip"])).unwrap_or_default();
+    let first = row.object.list_at(&["status", "podIPs"]).first().map(|p| p.str_at(&["ip"])).unwrap_or_default();
     if first.is_empty() { "<none>" } else { first }.into()
 }
 
 pub fn readiness_gates_cell(row: &Row<'_>) -> Value {
-    let gates = list(row.object, &["spec", "readinessGates"]);
+    let gates = row.object.list_at(&["spec", "readinessGates"]);
     if gates.is_empty() {
         return "<none>".into();
     }
-    let conditions = crate::index_by_field(list(row.object, &["status", "conditions"]), "type");
+    let conditions = crate::index_by_field(row.object.list_at(&["status", "conditions"]), "type");
     let found = gates.iter().filter_map(|gate| conditions.get(gate.str_at(&["conditionType"])));
     let met = found.filter(|condition| condition.str_at(&["status"]) == "True").count();
     format!("{met}/{}", gates.len()).into()

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
+
+use crate::{check_enum, go_struct};
 
 /// Checks a list of containers that run together: no two may use the same host port.
 pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
-    for (index, container) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, container) in scope.value.items().iter().enumerate() {
         let place = scope.path.index(index);
         let list = place.field("ports");
         let ports = container.get("ports").and_then(Value::as_list).unwrap_or(&[]);
@@ -30,9 +32,9 @@ pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks a PodSpec: an init container must not have the name of another container.
 pub fn validate_init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = |container: &Value| container.get("name").and_then(Value::as_str).unwrap_or("").to_string();
-    let mut seen: BTreeSet<String> = scope.get("containers").as_list().unwrap_or(&[]).iter().map(name).collect();
+    let mut seen: BTreeSet<String> = scope.get("containers").items().iter().map(name).collect();
     let path = scope.path.field("initContainers");
-    for (index, container) in scope.get("initContainers").as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, container) in scope.get("initContainers").items().iter().enumerate() {
         let name = name(container);
         if seen.contains(&name) {
             errors.push(FieldError::duplicate(path.index(index).child("name"), name));
@@ -48,7 +50,7 @@ pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldErro
     // A pod has a status, a template does not.
     let template = scope.frame.parent.is_some_and(|f| f.value.get("status").is_none());
     let list = scope.path.field("containers");
-    for (index, container) in scope.get("containers").as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, container) in scope.get("containers").items().iter().enumerate() {
         let place = list.index(index);
         let ports = place.field("ports");
         for (index, port) in container.get("ports").and_then(Value::as_list).unwrap_or(&[]).iter().enumerate() {
@@ -65,13 +67,11 @@ pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldErro
 /// Checks that each `envFrom` has exactly one valid source. Kubernetes reports a wrong count on the list.
 pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.path.field("envFrom");
-    for (index, source) in scope.get("envFrom").as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, source) in scope.get("envFrom").items().iter().enumerate() {
         let place = list.index(index);
         let prefix = source.get("prefix").and_then(Value::as_str).unwrap_or("");
         if !prefix.is_empty() {
-            for message in formats::by_name("relaxedEnvVarName").map(|f| f(prefix)).unwrap_or_default() {
-                errors.push(FieldError::invalid(place.child("prefix"), prefix, message));
-            }
+            check_format(formats::validate_relaxed_env_var_name, prefix, &place.field("prefix"), errors);
         }
         let mut count = 0;
         for field in ["configMapRef", "secretRef"] {
@@ -100,19 +100,14 @@ pub fn validate_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("resizePolicy");
     let never = scope.frame.parent.and_then(|f| f.value.get("restartPolicy")).and_then(Value::as_str) == Some("Never");
     let mut seen = BTreeSet::new();
-    for (index, policy) in scope.get("resizePolicy").as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, policy) in scope.get("resizePolicy").items().iter().enumerate() {
         let text = |field: &str| policy.get(field).and_then(Value::as_str).unwrap_or("");
         let (resource, restart) = (text("resourceName"), text("restartPolicy"));
         if !seen.insert(resource) {
             errors.push(FieldError::duplicate(path.index(index).text(), resource));
         }
-        for (value, valid) in [(resource, ["cpu", "memory"]), (restart, ["NotRequired", "RestartContainer"])] {
-            if value.is_empty() {
-                errors.push(FieldError::required(path.text(), ""));
-            } else if !valid.contains(&value) {
-                errors.push(FieldError::not_supported(path.text(), value, &valid));
-            }
-        }
+        check_enum(resource, &["cpu", "memory"], &path, errors);
+        check_enum(restart, &["NotRequired", "RestartContainer"], &path, errors);
         if never && restart != "NotRequired" {
             let detail = "must be 'NotRequired' when `restartPolicy` is 'Never'";
             errors.push(FieldError::invalid(path.text(), restart, detail));
@@ -136,19 +131,11 @@ fn format_security_context(context: &Value) -> Value {
         ("SeccompProfile", "seccompProfile"),
         ("AppArmorProfile", "appArmorProfile"),
     ];
-    let mut map = knarr_value::Map::new();
-    for (go, json) in fields {
-        let mut value = context.get(json).cloned().unwrap_or_default();
-        if go == "Capabilities" && !value.is_null() {
-            let list = |field: &str| value.get(field).cloned().unwrap_or_default();
-            let mut inner = knarr_value::Map::new();
-            inner.insert("Add", list("add"));
-            inner.insert("Drop", list("drop"));
-            value = Value::Map(inner);
-        }
-        map.insert(go, value);
+    let mut shown = go_struct(context, &fields.map(|(go, json)| (go, json, Value::Null)));
+    if let Some(capabilities) = shown.get_mut("Capabilities").filter(|capabilities| !capabilities.is_null()) {
+        *capabilities = go_struct(capabilities, &[("Add", "add", Value::Null), ("Drop", "drop", Value::Null)]);
     }
-    Value::Map(map)
+    shown
 }
 
 pub fn validate_escalation_privileged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -157,7 +144,7 @@ pub fn validate_escalation_privileged(scope: &Scope<'_>, errors: &mut Vec<FieldE
 }
 
 pub fn validate_escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let added = scope.value.path(&["capabilities", "add"]).and_then(Value::as_list).unwrap_or(&[]);
+    let added = scope.value.list_at(&["capabilities", "add"]);
     for _ in added.iter().filter(|cap| cap.as_str() == Some("CAP_SYS_ADMIN")) {
         let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
         errors.push(FieldError::invalid(scope.path.text(), format_security_context(scope.value), detail));
@@ -166,7 +153,7 @@ pub fn validate_escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<Fiel
 
 /// Checks the host ports of each init container separately. As in Kubernetes, errors always have index 0.
 pub fn validate_init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for container in scope.value.as_list().unwrap_or(&[]).iter().filter(|container| container.get("ports").is_some()) {
+    for container in scope.value.items().iter().filter(|container| container.get("ports").is_some()) {
         validate_host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);
     }
 }

@@ -1,9 +1,8 @@
 //! Defaults of a pod that depend on an image's tag or on sums over the containers.
 
+use knarr_pod::resources::Quantities;
 use knarr_schema::rules::NULL;
 use knarr_value::{Map, Str, Value};
-
-use crate::sort_map_keys;
 
 /// Defaults each container's missing requests to its limits.
 pub fn default_container_requests(pod: &mut Value) {
@@ -53,15 +52,10 @@ fn tag_is_latest(image: &str) -> bool {
         None => (image, false),
     };
     let last = name.rsplit('/').next().unwrap_or("");
-    let path = if let Some((path, tag)) = last.rsplit_once(':') {
-        if tag != "latest" || tag.is_empty() {
-            return false;
-        }
-        path
-    } else if digest {
-        return false;
-    } else {
-        last
+    let path = match last.rsplit_once(':') {
+        Some((path, "latest")) => path,
+        None if !digest => last,
+        _ => return false,
     };
     // An empty or uppercase repository name makes the reference invalid.
     !path.is_empty() && !path.bytes().any(|b| b.is_ascii_uppercase())
@@ -83,7 +77,7 @@ fn requests_from_limits(resources: &mut Value) {
     if requests.is_empty() {
         resources.remove("requests");
     } else if requests.len() != before {
-        sort_map_keys(requests);
+        requests.sort_keys();
     }
     // Move `claims` to the end, as in the type table.
     if let Some(claims) = resources.remove("claims") {
@@ -113,7 +107,7 @@ pub fn default_pod_level_requests(pod: &mut Value) {
     if requests.is_empty() {
         return;
     }
-    sort_map_keys(&mut requests);
+    requests.sort_keys();
     pod.set_path(&["spec", "resources", "requests"], Value::Map(requests));
 }
 
@@ -121,12 +115,10 @@ fn default_host_network_ports(container: &mut Value) {
     for port in container.get_mut("ports").and_then(Value::as_list_mut).into_iter().flatten() {
         let number = port.get("containerPort").unwrap_or(&NULL).clone();
         let Some(port) = port.as_map_mut() else { continue };
-        if port.get("hostPort").is_none_or(|v| v.is_zero() || v.is_null()) && !number.is_zero() && !number.is_null() {
-            let mut entries: Vec<(Str, Value)> =
-                std::mem::take(port).into_iter().filter(|(k, _)| k != "hostPort").collect();
-            let place = entries.iter().position(|(k, _)| k != "name").unwrap_or(entries.len());
-            entries.insert(place, ("hostPort".into(), number));
-            *port = entries.into_iter().collect();
+        if port.get("hostPort").is_none_or(Value::is_zero) && !number.is_zero() {
+            port.remove("hostPort");
+            let position = port.keys().position(|key| key != "name").unwrap_or(port.len());
+            port.insert_at(position, "hostPort", number);
         }
     }
 }
@@ -136,7 +128,7 @@ fn default_host_network_ports(container: &mut Value) {
 pub fn set_pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
     let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
     let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());
-    let mut sums = super::resources::sum_container_resources(pod.get("spec").unwrap_or(&NULL), "limits");
+    let mut sums = Quantities::sum_containers(pod.get("spec").unwrap_or(&NULL), "limits").0;
     sums.retain(|name, _| name.starts_with("hugepages-") && !is_given(name));
     for (name, sum) in &sums {
         pod.set_path(&["spec", "resources", "limits", name], sum.canonical());

@@ -7,9 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knarr_schema::admission::append_at;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, formats};
-use knarr_value::{Map, Str, Value, value};
+use knarr_schema::{FieldError, check_format, formats};
+use knarr_value::{Map, Value, value};
+
+use crate::list_at_mut;
 
 /// The two lists of affinity terms. Preferred terms are nested under `podAffinityTerm`.
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -19,14 +22,14 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub fn merge_into_selectors(pod: &mut Value, _old: Option<&Value>) {
     let Some(labels) = pod.path(&["metadata", "labels"]).and_then(Value::as_map).cloned() else { return };
     let Some(spec) = pod.get_mut("spec") else { return };
-    for constraint in list_field_mut(spec, "topologySpreadConstraints") {
+    for constraint in list_at_mut(spec, &["topologySpreadConstraints"]) {
         add_requirements(constraint, &labels, "matchLabelKeys", "In");
     }
     let Some(affinity) = spec.get_mut("affinity") else { return };
     for kind in ["podAffinity", "podAntiAffinity"] {
         let Some(terms) = affinity.get_mut(kind) else { continue };
-        list_field_mut(terms, REQUIRED).iter_mut().for_each(|term| merge_term(term, &labels));
-        for weighted in list_field_mut(terms, PREFERRED) {
+        list_at_mut(terms, &[REQUIRED]).iter_mut().for_each(|term| merge_term(term, &labels));
+        for weighted in list_at_mut(terms, &[PREFERRED]) {
             if let Some(term) = weighted.get_mut("podAffinityTerm") {
                 merge_term(term, &labels);
             }
@@ -39,30 +42,13 @@ fn merge_term(term: &mut Value, labels: &Map) {
     add_requirements(term, labels, "mismatchLabelKeys", "NotIn");
 }
 
-fn list_field_mut<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
-    match value.get_mut(field) {
-        Some(Value::List(items)) => items,
-        _ => &mut [],
-    }
-}
-
 /// Adds a selector requirement for each label key in `field`. A term without a selector is left to match nothing.
 fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str) {
-    let keys = term.get(field).and_then(Value::as_list).unwrap_or_default();
-    let keys = keys.iter().filter_map(Value::as_str);
-    let added: Vec<Value> = keys
-        .filter_map(|key| {
-            let label = labels.get(key)?.as_str()?;
-            Some(value!({ "key": key, "operator": operator, "values": [label] }))
-        })
-        .collect();
-    let selector = term.get_mut("labelSelector").and_then(Value::as_map_mut);
-    let Some(selector) = selector.filter(|_| !added.is_empty()) else { return };
-    match selector.get_mut("matchExpressions") {
-        Some(Value::List(expressions)) => expressions.extend(added),
-        _ => {
-            selector.insert(Str::from("matchExpressions"), Value::List(added));
-        }
+    let keys = term.list_at(&[field]).to_vec();
+    for key in keys.iter().filter_map(Value::as_str) {
+        let Some(label) = labels.get(key).and_then(Value::as_str) else { continue };
+        let requirement = value!({ "key": key, "operator": operator, "values": [label] });
+        append_at(term, &["labelSelector"], "matchExpressions", requirement);
     }
 }
 
@@ -78,8 +64,7 @@ pub fn validate_label_keys(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             continue;
         }
         for (index, key) in keys(field).enumerate() {
-            let invalid = |why| FieldError::invalid(path.index(index).text(), key, why);
-            errors.extend(formats::validate_qualified_name(key).into_iter().map(invalid));
+            check_format(formats::validate_qualified_name, key, &path.index(index), errors);
         }
     }
     let positions: BTreeMap<&str, usize> = keys("matchLabelKeys").zip(0..).collect();

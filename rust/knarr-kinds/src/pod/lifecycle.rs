@@ -5,16 +5,14 @@ use knarr_schema::behavior::{Behavior, Refusal};
 use knarr_schema::error::quote;
 use knarr_schema::metadata;
 use knarr_value::{Map, TypeTable, Value, value};
-use serde::Deserialize;
 
 const SPEC: &str = "io.k8s.api.core.v1.PodSpec";
 const STATUS: &str = "io.k8s.api.core.v1.PodStatus";
 
-#[derive(Deserialize)]
-pub struct PodBehavior {}
+pub struct PodBehavior;
 
 impl Behavior for PodBehavior {
-    /// Like the pod strategy's CheckGracefulDelete: a pod without a node, or one that has ended, gets no grace period.
+    /// Chooses the grace period, like CheckGracefulDelete. An unscheduled or finished pod gets none.
     fn grace_seconds(&self, pod: &Value, asked: Option<i64>) -> Option<i64> {
         let unscheduled = pod.str_at(&["spec", "nodeName"]).is_empty();
         let ended = matches!(pod.str_at(&["status", "phase"]), "Failed" | "Succeeded");
@@ -26,9 +24,9 @@ impl Behavior for PodBehavior {
         Some(if seconds < 0 { 1 } else { seconds })
     }
 
-    /// binding: sets the pod's node, the Binding's annotations, and PodScheduled (BindingREST.setPodNodeAndMetadata).
-    /// The nominated node is kept, and so are the managedFields, because a binding is a write of the system. (A
-    /// Binding's labels are not copied by default: PodTopologyLabelsAdmission is alpha in 1.34.)
+    /// Binds a pod: sets its node, the Binding's annotations, and PodScheduled (BindingREST.setPodNodeAndMetadata). The
+    /// nominated node and managedFields do not change. The Binding's labels are not copied, because
+    /// PodTopologyLabelsAdmission is alpha in 1.34.
     fn create_subresource(
         &self,
         subresource: &str,

@@ -28,7 +28,7 @@ use knarr_schema::path::Path;
 use knarr_schema::table::cells::text_or;
 use knarr_value::Value;
 
-use crate::{build_behavior, build_plugin, list};
+use crate::{build_plugin, list};
 
 pub use resources::{
     allows_overcommit, check_limits, is_standard_quota, validate_amount, validate_amounts,
@@ -39,11 +39,11 @@ pub use warnings::{deprecated_label_warning, warn_about_required_node_term};
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 /// Visits each container of a PodSpec with its path, in Kubernetes' order.
-fn each_container(spec: &Value, path: &Path<'_>, see: &mut dyn FnMut(&Value, &Path<'_>)) {
+fn each_container<'v>(spec: &'v Value, path: &Path<'_>, visit: &mut dyn FnMut(&'v Value, &Path<'_>)) {
     for field in CONTAINER_LISTS {
         let place = path.field(field);
         for (index, container) in list(spec, field).iter().enumerate() {
-            see(container, &place.index(index));
+            visit(container, &place.index(index));
         }
     }
 }
@@ -121,6 +121,6 @@ pub const NATIVES: Natives = Natives {
         ("pod.readinessGates", cells::readiness_gates_cell),
     ],
     plugins: &[("DefaultTolerationSeconds", build_plugin::<tolerations::DefaultTolerationSeconds>)],
-    behaviors: &[("pod", build_behavior::<lifecycle::PodBehavior>)],
+    behaviors: &[("pod", |_| Ok(Box::new(lifecycle::PodBehavior)))],
     ..Natives::NONE
 };

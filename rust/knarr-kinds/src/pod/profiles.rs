@@ -72,7 +72,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
 pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(annotations) = scope.value.path(&["metadata", "annotations"]) else { return };
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
-    let mut compare = |key: &str, profile: Option<&Value>, holder: &Path<'_>, (field, what): (&str, &str)| {
+    let mut compare = |key: &str, profile: Option<&Value>, holder: &Path<'_>, field: &str, what: &str| {
         let (Some(annotation), Some(profile)) = (annotations.get(key).and_then(Value::as_str), profile) else { return };
         if !matches!(text(profile, "type"), "Localhost" | "RuntimeDefault" | "Unconfined") {
             return;
@@ -88,18 +88,14 @@ pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError
         let place = holder.child(&format!("securityContext.{field}.{part}"));
         errors.push(FieldError::forbidden(place, format!("{what} {word} in annotation and field must match")));
     };
-    compare(SECCOMP_POD, find_profile(spec, SECCOMP_FIELD), &path, (SECCOMP_FIELD, "seccomp"));
+    compare(SECCOMP_POD, find_profile(spec, SECCOMP_FIELD), &path, SECCOMP_FIELD, "seccomp");
     each_container(spec, &path, &mut |container, path| {
         let name = text(container, "name");
-        compare(
-            &format!("{SECCOMP_CONTAINER}{name}"),
-            find_profile(container, SECCOMP_FIELD),
-            path,
-            (SECCOMP_FIELD, "seccomp"),
-        );
+        let profile = find_profile(container, SECCOMP_FIELD);
+        compare(&format!("{SECCOMP_CONTAINER}{name}"), profile, path, SECCOMP_FIELD, "seccomp");
         let profile = find_profile(container, APPARMOR_FIELD)
             .or(find_profile(spec, APPARMOR_FIELD))
             .filter(|_| !is_windows(spec));
-        compare(&format!("{APPARMOR}{name}"), profile, path, (APPARMOR_FIELD, "apparmor"));
+        compare(&format!("{APPARMOR}{name}"), profile, path, APPARMOR_FIELD, "apparmor");
     });
 }

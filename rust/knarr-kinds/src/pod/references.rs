@@ -1,7 +1,7 @@
 //! Rules for references to the pod's own fields (downward API) and to ports.
 
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::{Quantity, Value};
 use serde::Deserialize;
 
@@ -38,24 +38,9 @@ pub struct ReferenceOptions {
 
 /// Whether the downward API supports the path in any context.
 fn is_supported_path(path: &str) -> bool {
-    matches!(
-        path,
-        "metadata.annotations"
-            | "metadata.labels"
-            | "metadata.name"
-            | "metadata.namespace"
-            | "metadata.uid"
-            | "spec.nodeName"
-            | "spec.restartPolicy"
-            | "spec.serviceAccountName"
-            | "spec.schedulerName"
-            | "status.phase"
-            | "status.hostIP"
-            | "status.hostIPs"
-            | "status.podIP"
-            | "status.podIPs"
-            | "spec.host"
-    )
+    ENV_FIELDS.contains(&path)
+        || VOLUME_FIELDS.contains(&path)
+        || matches!(path, "spec.restartPolicy" | "spec.schedulerName" | "status.phase" | "spec.host")
 }
 
 pub fn validate_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -81,9 +66,7 @@ pub fn validate_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, errors: &
         match base {
             "metadata.annotations" | "metadata.labels" => {
                 let key = if base == "metadata.annotations" { key.to_lowercase() } else { key.to_string() };
-                for message in formats::validate_qualified_name(&key) {
-                    errors.push(FieldError::invalid(scope.path.text(), key.as_str(), message));
-                }
+                check_format(formats::validate_qualified_name, &key, scope.path, errors);
             }
             other => errors.push(convert(format!("field label does not support subscript: {other}['{key}']"))),
         }
@@ -115,7 +98,7 @@ pub fn validate_resource_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, 
     }
     const BYTE_DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
     let text = divisor.canonical();
-    let (fine, words) = match name.split_once('.').map_or("", |(_, what)| what) {
+    let (is_valid, message) = match name.split_once('.').map_or("", |(_, what)| what) {
         "cpu" => (text == "1m" || text == "1", "1m and 1 are supported with the cpu resource".to_string()),
         what => {
             let word = match what {
@@ -130,19 +113,15 @@ pub fn validate_resource_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, 
             )
         }
     };
-    if !fine {
-        errors.push(FieldError::invalid(scope.path.child("divisor"), name, format!("only divisor's values {words}")));
+    if !is_valid {
+        errors.push(FieldError::invalid(scope.path.child("divisor"), name, format!("only divisor's values {message}")));
     }
 }
 
 /// Validates a port number or name.
 pub fn validate_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
-        Value::Str(name) => {
-            for message in formats::by_name("portName").map(|f| f(name)).unwrap_or_default() {
-                errors.push(FieldError::invalid(scope.path.text(), name.clone(), message));
-            }
-        }
+        Value::Str(name) => check_format(formats::validate_port_name, name, scope.path, errors),
         other => {
             let number = other.as_i64().unwrap_or(0);
             if !(1..=65535).contains(&number) {

@@ -2,6 +2,7 @@
 //!
 //! Source: kubernetes `pkg/registry/core/pod/strategy.go` (podResizeStrategy), `ValidatePodResize`.
 
+use knarr_pod::{MIRROR, is_sidecar};
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -11,10 +12,9 @@ use knarr_value::Value;
 use super::update::set_or_remove;
 use crate::{list, text};
 
-const FIELDS: [&str; 2] = ["initContainers", "containers"];
+const RESIZABLE_LISTS: [&str; 2] = ["initContainers", "containers"];
 const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Before validation: restores everything except the containers' resources and resize policies. Added, removed or
 /// renamed containers stay, so that validation refuses them.
@@ -22,11 +22,11 @@ pub fn prepare(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     let was = old.get("spec").unwrap_or(&NULL);
     let now = pod.get("spec").unwrap_or(&NULL);
-    if FIELDS.iter().any(|field| list(now, field).len() != list(was, field).len()) {
+    if RESIZABLE_LISTS.iter().any(|field| list(now, field).len() != list(was, field).len()) {
         return;
     }
     let mut spec = was.clone();
-    for field in FIELDS {
+    for field in RESIZABLE_LISTS {
         let merged = merge_container_resources(list(now, field), list(was, field));
         if !merged.is_empty() {
             set_or_remove(&mut spec, field, Some(&Value::List(merged)));
@@ -81,7 +81,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if !validate_containers_unchanged(&path, new, old, errors) {
         return;
     }
-    for field in FIELDS {
+    for field in RESIZABLE_LISTS {
         let place = path.field(field);
         for (index, (now, was)) in list(new, field).iter().zip(list(old, field)).enumerate() {
             if field == "containers" || is_sidecar(was) {
@@ -91,7 +91,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     for field in ["containers", "initContainers"] {
         for (now, was) in list(new, field).iter().zip(list(old, field)) {
-            let (fine, why) = match (field, is_sidecar(was)) {
+            let (is_valid, why) = match (field, is_sidecar(was)) {
                 ("containers", _) => (differs_only_in_resizable(now, was), "only cpu and memory resources are mutable"),
                 (_, true) => (
                     differs_only_in_resizable(now, was),
@@ -99,7 +99,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 ),
                 _ => (semantic_eq(now, was), "resources for non-sidecar init containers are immutable"),
             };
-            if !fine {
+            if !is_valid {
                 errors.push(FieldError::forbidden(path.text(), why));
             }
         }
@@ -108,22 +108,18 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Why this pod cannot be resized at all.
 fn unsupported_reason(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
-    let whole = |spec: &Value| {
+    let has_pod_resources = |spec: &Value| {
         RESOURCE_LISTS
             .iter()
             .any(|amounts| spec.path(&["resources", amounts]).is_some_and(|amounts| !amounts.is_empty()))
     };
-    if whole(old) || whole(new) {
+    if has_pod_resources(old) || has_pod_resources(new) {
         return Some("pods with pod-level resources cannot be resized");
     }
     if pod.path(&["metadata", "annotations", MIRROR]).is_some() {
         return Some("static pods cannot be resized");
     }
     (old.str_at(&["os", "name"]) == "windows").then_some("windows pods cannot be resized")
-}
-
-fn is_sidecar(container: &Value) -> bool {
-    text(container, "restartPolicy") == "Always"
 }
 
 /// Checks that the list of containers is unchanged. Returns false if they cannot be compared further.

@@ -1,14 +1,16 @@
 //! ResourceRequirements: names, amounts, requests within limits, huge pages, claims. Also maps of amounts, such as a
 //! node's capacity.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use knarr_pod::resources::{Quantities, aggregate_containers};
+use knarr_pod::resources::Quantities;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{Frame, NULL, Scope};
 use knarr_schema::{FieldError, Reason, formats};
 use knarr_value::{Quantity, Str, Value};
 use serde::Deserialize;
+
+use crate::parse_quantity;
 
 const HUGE_PAGES_PREFIX: &str = "hugepages-";
 
@@ -64,10 +66,6 @@ fn is_extended_resource(name: &str) -> bool {
     formats::validate_qualified_name(&format!("requests.{name}")).is_empty()
 }
 
-fn parse_quantity(value: &Value) -> Option<Quantity> {
-    Quantity::parse(value.as_str()?).ok()
-}
-
 /// Checks that a quantity is not negative, and is an integer for countable resources.
 pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
     let Some(quantity) = parse_quantity(value) else { return };
@@ -116,7 +114,7 @@ fn validate_pod_resource_name(name: &str, path: &str, errors: &mut Vec<FieldErro
 
 /// Validates a standalone ResourceList, such as a node's capacity. As in Kubernetes, error paths include its keys.
 pub fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for (name, value) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
+    for (name, value) in scope.value.entries() {
         validate_amount(name, value, scope.path.child(name), errors);
     }
 }
@@ -137,11 +135,7 @@ fn validate_huge_pages(name: &str, value: &Value, path: String, errors: &mut Vec
     let (size, total) = (size.map_or(0, |size| size.as_bytes_ceil()), amount.as_bytes_ceil());
     if size <= 0 || total % size != 0 {
         let text = amount.canonical();
-        errors.push(FieldError::invalid(
-            path,
-            text.clone(),
-            format!("{text} is not positive integer multiple of {name}"),
-        ));
+        errors.push(FieldError::invalid(path, &text, format!("{text} is not positive integer multiple of {name}")));
     }
 }
 
@@ -149,12 +143,12 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
     let check_name = if of.pod { validate_pod_resource_name } else { validate_container_resource_name };
     let (limits, requests) = (scope.get("limits"), scope.get("requests"));
     let (limit_path, request_path) = (scope.path.field("limits"), scope.path.field("requests"));
-    let (mut plain, mut huge_pages) = (false, false);
+    let (mut has_cpu_or_memory, mut huge_pages) = (false, false);
     let mut one = |name: &str, value: &Value, list: &Path<'_>, errors: &mut Vec<FieldError>| {
         // Common names are accepted without building an error path.
-        let fine = matches!(name, "cpu" | "memory") && parse_quantity(value).is_some_and(|q| !q.is_negative());
-        plain |= matches!(name, "cpu" | "memory");
-        if fine {
+        let is_valid = matches!(name, "cpu" | "memory") && parse_quantity(value).is_some_and(|q| !q.is_negative());
+        has_cpu_or_memory |= matches!(name, "cpu" | "memory");
+        if is_valid {
             return;
         }
         let path = list.key(name).text();
@@ -165,10 +159,10 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
             validate_huge_pages(name, value, path, errors);
         }
     };
-    for (name, value) in limits.as_map().into_iter().flat_map(|map| map.iter()) {
+    for (name, value) in limits.entries() {
         one(name, value, &limit_path, errors);
     }
-    for (name, value) in requests.as_map().into_iter().flat_map(|map| map.iter()) {
+    for (name, value) in requests.entries() {
         one(name, value, &request_path, errors);
         let Some(request) = parse_quantity(value) else { continue };
         match limits.get(name).and_then(parse_quantity) {
@@ -188,7 +182,7 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
             None => {}
         }
     }
-    if huge_pages && !plain {
+    if huge_pages && !has_cpu_or_memory {
         errors.push(FieldError::forbidden(scope.path.text(), "HugePages require cpu or memory"));
     }
     validate_claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
@@ -201,7 +195,7 @@ pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks that a container's claims are unique and declared in the pod's `resourceClaims`.
 fn validate_claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.get("claims").as_list().unwrap_or(&[]);
+    let list = scope.get("claims").items();
     if list.is_empty() {
         return;
     }
@@ -262,9 +256,8 @@ pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(parse_quantity);
     for which in ["requests", "limits"] {
         // The containers' limits may add up to more than the pod's, except for huge pages.
-        let sums = sum_container_resources(spec, which)
-            .into_iter()
-            .filter(|(name, _)| which == "requests" || name.starts_with(HUGE_PAGES_PREFIX));
+        let Quantities(sums) = Quantities::sum_containers(spec, which);
+        let sums = sums.into_iter().filter(|(name, _)| which == "requests" || name.starts_with(HUGE_PAGES_PREFIX));
         for (name, sum) in sums {
             let Some(total) = of_pod(which, &name).filter(|total| sum > *total) else { continue };
             let detail = format!("must be greater than or equal to aggregate container {which} of {}", sum.canonical());
@@ -276,19 +269,8 @@ pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         for (name, limit) in knarr_pod::resources::amounts(container, "limits") {
             let Some(total) = of_pod("limits", name).filter(|total| limit > *total) else { continue };
             let detail = format!("must be less than or equal to pod limits of {}", total.canonical());
-            errors.push(FieldError::invalid(
-                containers.index(index).key(name).child("limits"),
-                limit.canonical(),
-                detail,
-            ));
+            let path = containers.index(index).key(name).child("limits");
+            errors.push(FieldError::invalid(path, limit.canonical(), detail));
         }
     }
-}
-
-/// The total `requests` or `limits` of a PodSpec's containers.
-pub fn sum_container_resources(spec: &Value, which: &str) -> BTreeMap<Str, Quantity> {
-    let of = |container: &Value| {
-        Quantities(knarr_pod::resources::amounts(container, which).map(|(name, one)| (name.into(), one)).collect())
-    };
-    aggregate_containers(spec, of).0
 }

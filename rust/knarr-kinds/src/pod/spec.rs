@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use knarr_schema::rules::{Scope, is_unset};
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
 
 use crate::text;
@@ -12,7 +12,7 @@ use crate::text;
 const SEARCH_LIST_MAX: usize = 2048;
 
 pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.value.as_list().unwrap_or(&[]);
+    let list = scope.value.items();
     let length: usize = list.iter().map(|s| s.as_str().map_or(0, str::len) + 1).sum();
     if length > SEARCH_LIST_MAX + 1 {
         let detail =
@@ -25,23 +25,19 @@ pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             continue;
         }
         let name = search.strip_suffix('.').unwrap_or(search);
-        for message in formats::validate_underscore_subdomain(name) {
-            errors.push(FieldError::invalid(scope.path.index(index).text(), name, message));
-        }
+        check_format(formats::validate_underscore_subdomain, name, &scope.path.index(index), errors);
     }
 }
 
 /// Validates a gate's name. Errors are reported on the gate itself.
 pub fn validate_gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("name");
-    for message in formats::validate_qualified_name(name) {
-        errors.push(FieldError::invalid(scope.path.text(), name, message));
-    }
+    check_format(formats::validate_qualified_name, name, scope.path, errors);
 }
 
 /// Rejects spread constraints with the same `topologyKey` and `whenUnsatisfiable`.
 pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let list = scope.value.as_list().unwrap_or(&[]);
+    let list = scope.value.items();
     let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());
     let last: BTreeMap<_, usize> = list.iter().map(key).zip(0..).collect();
     for (index, one) in list.iter().enumerate() {
@@ -56,7 +52,7 @@ pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Validates the namespaces of an affinity term. Errors are reported on the sibling path `namespace`.
 pub fn validate_affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for name in scope.value.as_list().unwrap_or(&[]) {
+    for name in scope.value.items() {
         let name = name.as_str().unwrap_or("");
         for message in formats::validate_dns1123_label(name) {
             let path = scope.path.text();
@@ -90,7 +86,7 @@ pub fn validate_toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>
     }
 }
 
-/// The image of a pod must not begin or end with a space; in a template it may.
+/// Rejects leading or trailing whitespace in a pod's image. Templates are not checked.
 pub fn validate_image_trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let image = scope.value.as_str().unwrap_or("");
     if image.trim() != image {

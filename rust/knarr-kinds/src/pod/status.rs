@@ -14,14 +14,15 @@ pub fn initialize(pod: &mut Value, _old: Option<&Value>) {
     status.insert("phase", "Pending");
     let gated = pod.path(&["spec", "schedulingGates"]).and_then(Value::as_list).is_some_and(|gates| !gates.is_empty());
     if gated {
-        let mut condition = Map::new();
-        condition.insert("type", "PodScheduled");
-        condition.insert("status", "False");
-        condition.insert("lastProbeTime", Value::Null);
-        condition.insert("lastTransitionTime", Value::Null);
-        condition.insert("reason", "SchedulingGated");
-        condition.insert("message", "Scheduling is blocked due to non-empty scheduling gates");
-        status.insert("conditions", Value::List(vec![Value::Map(condition)]));
+        let condition = value!({
+            "type": "PodScheduled",
+            "status": "False",
+            "lastProbeTime": null,
+            "lastTransitionTime": null,
+            "reason": "SchedulingGated",
+            "message": "Scheduling is blocked due to non-empty scheduling gates",
+        });
+        status.insert("conditions", vec![condition]);
     }
     status.insert("qosClass", knarr_pod::qos::class(pod.get("spec").unwrap_or(&NULL)));
     if let Some(map) = pod.as_map_mut() {
@@ -63,15 +64,14 @@ fn keep_generations(status: &mut Value, old: &Value) {
     }
 }
 
-/// Synchronizes podIP and podIPs: if they differ, podIP is used; if only one is set, the other is derived (core v1's
-/// conversions).
+/// Keeps `podIP` and `podIPs` consistent, like core v1's conversions. If they disagree, `podIP` wins.
 fn sync_pod_ips(pod: &mut Value) {
-    let one = pod.str_at(&["status", "podIP"]).to_string();
+    let pod_ip = pod.str_at(&["status", "podIP"]).to_string();
     let listed = pod.path(&["status", "podIPs"]).and_then(Value::as_list);
     let first = listed.and_then(<[_]>::first).map_or("", |first| first.str_at(&["ip"])).to_string();
-    if one.is_empty() && !first.is_empty() {
+    if pod_ip.is_empty() && !first.is_empty() {
         set_or_remove(pod, &["status".into(), "podIP".into()], Value::from(first));
-    } else if !one.is_empty() && one != first {
-        set_or_remove(pod, &["status".into(), "podIPs".into()], value!([{"ip": (one)}]));
+    } else if !pod_ip.is_empty() && pod_ip != first {
+        set_or_remove(pod, &["status".into(), "podIPs".into()], value!([{"ip": (pod_ip)}]));
     }
 }

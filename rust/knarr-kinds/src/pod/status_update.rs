@@ -3,7 +3,7 @@
 
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
 
 use crate::{index_by_field, list, text};
@@ -15,9 +15,7 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = old.get("spec").unwrap_or(&NULL);
     let node = text(now, "nominatedNodeName");
     if node != text(was, "nominatedNodeName") && !node.is_empty() {
-        for message in formats::validate_dns1123_subdomain(node) {
-            errors.push(FieldError::invalid(path.child("nominatedNodeName"), node, message));
-        }
+        check_format(formats::validate_dns1123_subdomain, node, &path.field("nominatedNodeName"), errors);
     }
     if now.get("observedGeneration").and_then(Value::as_i64).is_some_and(|n| n < 0) {
         let value = now.get("observedGeneration").cloned().unwrap_or_default();
@@ -97,16 +95,13 @@ fn validate_addresses(status: &Value, list_field: &str, single: &str, path: &Pat
     }
     let before = errors.len();
     for (index, ip) in ips.iter().enumerate() {
-        if formats::parse_ip_sloppy(ip).is_none() {
-            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(place.index(index).text(), *ip, detail));
-        }
+        check_format(formats::validate_legacy_ip, ip, &place.index(index), errors);
     }
     if errors.len() > before {
         return;
     }
-    let sixes = ips.iter().filter(|ip| ip.contains(':')).count();
-    if ips.len() > 2 || (ips.len() == 2 && sixes != 1) {
+    let ipv6_count = ips.iter().filter(|ip| ip.contains(':')).count();
+    if ips.len() > 2 || (ips.len() == 2 && ipv6_count != 1) {
         let value = status.get(list_field).cloned().unwrap_or_default();
         errors.push(FieldError::invalid(place.text(), value, "may specify no more than one IP for each IP family"));
     }

@@ -2,7 +2,7 @@
 //! tolerations.
 
 use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_at};
-use knarr_value::{Map, Value};
+use knarr_value::{Value, value};
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
@@ -28,7 +28,7 @@ impl Plugin for DefaultTolerationSeconds {
             ("node.kubernetes.io/unreachable", self.unreachable_seconds),
         ];
         let tolerates = |pod: &Value, taint: &str| {
-            let list = pod.path(&["spec", "tolerations"]).and_then(Value::as_list).unwrap_or(&[]);
+            let list = pod.list_at(&["spec", "tolerations"]);
             list.iter().any(|one| {
                 let text = |name: &str| one.get(name).and_then(Value::as_str).unwrap_or("");
                 (text("key") == taint || text("key").is_empty())
@@ -37,12 +37,9 @@ impl Plugin for DefaultTolerationSeconds {
         };
         let missing = taints.map(|(taint, seconds)| (!tolerates(pod, taint)).then_some((taint, seconds)));
         for (taint, seconds) in missing.into_iter().flatten() {
-            let mut toleration = Map::new();
-            toleration.insert("key", taint);
-            toleration.insert("operator", "Exists");
-            toleration.insert("effect", "NoExecute");
-            toleration.insert("tolerationSeconds", seconds);
-            append_at(pod, &["spec"], "tolerations", Value::Map(toleration));
+            let toleration =
+                value!({"key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds});
+            append_at(pod, &["spec"], "tolerations", toleration);
         }
         Ok(())
     }

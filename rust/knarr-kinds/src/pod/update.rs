@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use knarr_schema::FieldError;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
-use knarr_value::{Str, Value};
+use knarr_value::Value;
 
 use crate::list;
 
@@ -28,9 +28,9 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if semantic_eq(new, old) {
         return;
     }
-    let munged = revert_allowed_changes(new, old, scope, errors);
-    if !semantic_eq(&munged, old) {
-        let detail = format!("{UPDATABLE_FIELDS_MESSAGE}\n{}", diff(old, &munged));
+    let reverted = revert_allowed_changes(new, old, scope, errors);
+    if !semantic_eq(&reverted, old) {
+        let detail = format!("{UPDATABLE_FIELDS_MESSAGE}\n{}", diff(old, &reverted));
         errors.push(FieldError::forbidden(scope.path.text(), detail));
     }
 }
@@ -74,7 +74,7 @@ fn validate_deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut V
     false
 }
 
-/// Existing tolerations must stay; only their `tolerationSeconds` may change.
+/// Checks that existing tolerations are kept. Only their `tolerationSeconds` may change.
 fn validate_tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     let comparable = |one: &Value| ["key", "operator", "value", "effect"].map(|field| one.str_at(&[field]).to_owned());
     let now: BTreeSet<_> = list(new, "tolerations").iter().map(comparable).collect();
@@ -145,7 +145,7 @@ fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, erro
     if out.path(&TERMS[..2]) == stored {
         return;
     }
-    let [now, was] = [&*out, old].map(|spec| spec.path(&TERMS).and_then(Value::as_list).unwrap_or(&[]));
+    let [now, was] = [&*out, old].map(|spec| spec.list_at(&TERMS));
     let name = TERMS.join(".");
     let path = scope.path.field(&name);
     if !was.is_empty() && now.len() != was.len() {
@@ -178,35 +178,22 @@ fn only_adds_requirements(new: &Value, old: &Value) -> bool {
 pub fn set_or_remove(value: &mut Value, field: &str, new: Option<&Value>) {
     let Some(map) = value.as_map_mut() else { return };
     match new {
-        Some(new) => {
-            map.insert(Str::from(field), new.clone());
-        }
-        None => {
-            map.remove(field);
-        }
-    }
+        Some(new) => map.insert(field, new.clone()),
+        None => map.remove(field),
+    };
 }
 
 /// Formats the differing fields as a diff. Kubernetes prints Go structs here, which cannot be reproduced exactly.
 pub fn diff(old: &Value, new: &Value) -> String {
     let mut lines = vec!["  core.PodSpec{".to_string()];
-    let mut fields: Vec<&str> = Vec::new();
-    for spec in [old, new] {
-        for (name, _) in spec.as_map().into_iter().flat_map(|map| map.iter()) {
-            if !fields.contains(&&name[..]) {
-                fields.push(name);
-            }
-        }
-    }
-    for field in fields {
+    let added = new.entries().filter(|(name, _)| old.get(name).is_none());
+    for (field, _) in old.entries().chain(added) {
         let (was, is) = (old.get(field).unwrap_or(&NULL), new.get(field).unwrap_or(&NULL));
         if semantic_eq(was, is) {
             continue;
         }
-        for (sign, value) in [('-', was), ('+', is)] {
-            let json = String::from_utf8(knarr_value::json::to_vec(value)).unwrap_or_default();
-            lines.push(format!("{sign} \t{field}: {json},"));
-        }
+        lines.push(format!("- \t{field}: {was},"));
+        lines.push(format!("+ \t{field}: {is},"));
     }
     lines.push("  }".into());
     lines.join("\n") + "\n"

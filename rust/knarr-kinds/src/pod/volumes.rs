@@ -5,21 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
 
-use super::references::{self, ReferenceOptions};
+use super::references::{ReferenceOptions, validate_field_ref, validate_resource_field_ref};
 use crate::{index_by_field, list, text};
-
-fn validate_format(format: &str, value: &str, path: String, errors: &mut Vec<FieldError>) {
-    for message in formats::by_name(format).map(|f| f(value)).unwrap_or_default() {
-        errors.push(FieldError::invalid(path.clone(), value, message));
-    }
-}
 
 /// The pod's volumes that the mounts or devices refer to, by name.
 fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
-    let names = scope.value.as_list().unwrap_or(&[]).iter().map(|mount| text(mount, "name"));
+    let names = scope.value.items().iter().map(|mount| text(mount, "name"));
     names.filter_map(|name| Some((name, scope.frame.parent?.find_by_name(&["volumes"], name)?))).collect()
 }
 
@@ -29,7 +23,7 @@ pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let devices = list(container, "volumeDevices");
     let (device_names, device_paths) = (index_by_field(devices, "name"), index_by_field(devices, "devicePath"));
     let mut paths = BTreeSet::new();
-    for (index, mount) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, mount) in scope.value.items().iter().enumerate() {
         let place = scope.path.index(index);
         let (name, mount_path) = (text(mount, "name"), text(mount, "mountPath"));
         if name.is_empty() {
@@ -54,14 +48,14 @@ pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let (sub, expression) = (text(mount, "subPath"), text(mount, "subPathExpr"));
         if !sub.is_empty() {
             // Kubernetes' errors name the list, not the mount.
-            validate_format("localDescendingPath", sub, scope.path.child("subPath"), errors);
+            check_format(formats::validate_local_descending_path, sub, &scope.path.field("subPath"), errors);
         }
         if !expression.is_empty() {
             if !sub.is_empty() {
                 let detail = "subPathExpr and subPath are mutually exclusive";
                 errors.push(FieldError::invalid(place.child("subPathExpr"), expression, detail));
             }
-            validate_format("localDescendingPath", expression, scope.path.child("subPathExpr"), errors);
+            check_format(formats::validate_local_descending_path, expression, &scope.path.field("subPathExpr"), errors);
         }
         if let Some(mode) = mount.get("mountPropagation").and_then(Value::as_str) {
             validate_propagation(mode, container, &scope.path.field("mountPropagation"), errors);
@@ -105,7 +99,7 @@ pub fn validate_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mounts = list(scope.frame.value, "volumeMounts");
     let (mount_names, mount_paths) = (index_by_field(mounts, "name"), index_by_field(mounts, "mountPath"));
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
-    for (index, device) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
+    for (index, device) in scope.value.items().iter().enumerate() {
         let place = scope.path.index(index);
         let (name, path) = (text(device, "name"), text(device, "devicePath"));
         let volume = volumes.get(name);
@@ -145,21 +139,18 @@ pub fn validate_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks a downward API volume or projection: each file has a path and exactly one source. Errors name the volume's
 /// source, not the file.
 pub fn validate_downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let options = ReferenceOptions { volume: true };
     for file in list(scope.value, "items") {
         let here = Scope { value: file, old: None, ..*scope };
         let path = text(file, "path");
         if path.is_empty() {
             errors.push(FieldError::required(scope.path.child("path"), ""));
         }
-        validate_format("nonReservedPath", path, scope.path.child("path"), errors);
+        check_format(formats::validate_non_reserved_path, path, &scope.path.field("path"), errors);
         match (file.get("fieldRef"), file.get("resourceFieldRef")) {
             (Some(field), resource) => {
                 let place = scope.path.field("fieldRef");
-                references::validate_field_ref(
-                    &ReferenceOptions { volume: true },
-                    &Scope { value: field, path: &place, ..here },
-                    errors,
-                );
+                validate_field_ref(&options, &Scope { value: field, path: &place, ..here }, errors);
                 if resource.is_some() {
                     let detail = "fieldRef and resourceFieldRef can not be specified simultaneously";
                     errors.push(FieldError::invalid(scope.path.text(), "resource", detail));
@@ -167,11 +158,7 @@ pub fn validate_downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
             }
             (None, Some(resource)) => {
                 let place = scope.path.field("resourceFieldRef");
-                references::validate_resource_field_ref(
-                    &ReferenceOptions { volume: true },
-                    &Scope { value: resource, path: &place, ..here },
-                    errors,
-                );
+                validate_resource_field_ref(&options, &Scope { value: resource, path: &place, ..here }, errors);
             }
             (None, None) => {
                 let detail = "one of fieldRef and resourceFieldRef is required";
@@ -204,7 +191,7 @@ pub fn validate_projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
             if path.is_empty() {
                 errors.push(FieldError::required(scope.path.child("path"), ""));
             }
-            validate_format("nonReservedPath", path, scope.path.child("path"), errors);
+            check_format(formats::validate_non_reserved_path, path, &scope.path.field("path"), errors);
         }
         if let Some(bundle) = source.get("clusterTrustBundle") {
             let path = text(bundle, "path");

@@ -58,9 +58,9 @@ const WHOLE_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 type Warnings = Vec<FieldError>;
 
-/// Adds the warning `path: words`.
-fn warn(path: String, words: impl Into<String>, lines: &mut Warnings) {
-    lines.push(FieldError::invalid(path, Value::Null, words));
+/// Adds the warning `path: message`.
+fn warn(path: String, message: impl Into<String>, warnings: &mut Warnings) {
+    warnings.push(FieldError::invalid(path, Value::Null, message));
 }
 
 fn has_field(value: &Value, field: &str) -> bool {
@@ -69,7 +69,7 @@ fn has_field(value: &Value, field: &str) -> bool {
 
 /// Returns Kubernetes' warning for a deprecated node label.
 pub fn deprecated_label_warning(key: &str) -> Option<&'static str> {
-    DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
+    DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, message)| *message)
 }
 
 /// Options of the name warning. `becomes` says where the name is used.
@@ -80,73 +80,78 @@ pub struct NameOptions {
 }
 
 /// Warns about a name that is unsuitable as part of a hostname.
-pub fn warn_about_name(given: &NameOptions, scope: &Scope<'_>, lines: &mut Warnings) {
+pub fn warn_about_name(given: &NameOptions, scope: &Scope<'_>, warnings: &mut Warnings) {
     let wrong = formats::validate_dns1123_label(text(scope.get("metadata"), "name"));
     if !wrong.is_empty() {
-        let words = format!(
+        let message = format!(
             "this is used in {}, which can result in surprising behavior; a DNS label is recommended: [{}]",
             given.becomes,
             wrong.join(" ")
         );
-        warn("metadata.name".to_owned(), words, lines);
+        warn("metadata.name".to_owned(), message, warnings);
     }
 }
 
 /// Collects the warnings of a Pod or a PodTemplateSpec.
-pub fn collect_pod_warnings(scope: &Scope<'_>, lines: &mut Warnings) {
+pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
     let (spec, spec_path) = (scope.get("spec"), scope.path.field("spec"));
-    warn_about_node_selection(spec, &spec_path, lines);
+    warn_about_node_selection(spec, &spec_path, warnings);
     let annotations = scope.get("metadata").get("annotations").unwrap_or(&NULL);
     let metadata = scope.path.field("metadata");
     let annotations_path = metadata.field("annotations");
-    for (key, words) in DEPRECATED_ANNOTATIONS.iter().filter(|(key, _)| annotations.get(key).is_some()) {
-        warn(annotations_path.key(key).text(), *words, lines);
+    for (key, message) in DEPRECATED_ANNOTATIONS.iter().filter(|(key, _)| annotations.get(key).is_some()) {
+        warn(annotations_path.key(key).text(), *message, warnings);
     }
-    warn_about_volumes(spec, &spec_path, lines);
-    warn_about_duplicates(spec, &spec_path, ("hostAliases", "ip"), lines);
-    warn_about_duplicates(spec, &spec_path, ("imagePullSecrets", "name"), lines);
+    warn_about_volumes(spec, &spec_path, warnings);
+    warn_about_duplicates(spec, &spec_path, "hostAliases", "ip", warnings);
+    warn_about_duplicates(spec, &spec_path, "imagePullSecrets", "name", warnings);
     let secrets = spec_path.field("imagePullSecrets");
     for (index, _) in
         list(spec, "imagePullSecrets").iter().enumerate().filter(|(_, item)| text(item, "name").is_empty())
     {
-        warn(secrets.index(index).child("name"), "invalid empty name \"\"", lines);
+        warn(secrets.index(index).child("name"), "invalid empty name \"\"", warnings);
     }
     for name in WHOLE_BYTES {
-        warn_about_fractional_bytes(spec.get("overhead").unwrap_or(&NULL), name, &spec_path.field("overhead"), lines);
+        warn_about_fractional_bytes(
+            spec.get("overhead").unwrap_or(&NULL),
+            name,
+            &spec_path.field("overhead"),
+            warnings,
+        );
     }
     if annotations.get(SECCOMP_POD).is_some() && !has_seccomp_profile(spec) {
-        warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, lines);
+        warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, warnings);
     }
     each_container(spec, &spec_path, &mut |container, path| {
         let key = format!("{SECCOMP_CONTAINER}{}", text(container, "name"));
         if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
-            warn(annotations_path.key(&key).text(), SECCOMP, lines);
+            warn(annotations_path.key(&key).text(), SECCOMP, warnings);
         }
         // Skip the warning if a template also sets the field. In a pod, the field was copied from the annotation.
         let given = scope.value.get("status").is_none()
             && profiles::find_profile(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
-            let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-            warn(annotations_path.key(&key).text(), words, lines);
+            let message = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+            warn(annotations_path.key(&key).text(), message, warnings);
         }
         let (resources, place) = (container.get("resources").unwrap_or(&NULL), path.field("resources"));
         for (name, which) in WHOLE_BYTES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
-            warn_about_fractional_bytes(resources.get(which).unwrap_or(&NULL), name, &place.field(which), lines);
+            warn_about_fractional_bytes(resources.get(which).unwrap_or(&NULL), name, &place.field(which), warnings);
         }
-        warn_about_hidden_variables(container, path, lines);
+        warn_about_hidden_variables(container, path, warnings);
     });
-    warn_about_ports(spec, &spec_path, lines);
+    warn_about_ports(spec, &spec_path, warnings);
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
-        let words = "must be >= 0; negative values are invalid and will be treated as 1";
-        warn(spec_path.child("terminationGracePeriodSeconds"), words, lines);
+        let message = "must be >= 0; negative values are invalid and will be treated as 1";
+        warn(spec_path.child("terminationGracePeriodSeconds"), message, warnings);
     }
-    warn_about_pod_affinity(spec, &spec_path, lines);
+    warn_about_pod_affinity(spec, &spec_path, warnings);
     let (dns, aliases) = (spec_path.field("dnsConfig"), spec_path.field("hostAliases"));
     for (index, server) in list(spec.get("dnsConfig").unwrap_or(&NULL), "nameservers").iter().enumerate() {
-        addresses::warn_about_ip(server.as_str().unwrap_or(""), &dns.field("nameservers").index(index), lines);
+        addresses::warn_about_ip(server.as_str().unwrap_or(""), &dns.field("nameservers").index(index), warnings);
     }
     for (index, alias) in list(spec, "hostAliases").iter().enumerate() {
-        addresses::warn_about_ip(text(alias, "ip"), &aliases.index(index).field("ip"), lines);
+        addresses::warn_about_ip(text(alias, "ip"), &aliases.index(index).field("ip"), warnings);
     }
 }
 
@@ -154,11 +159,11 @@ fn has_seccomp_profile(of: &Value) -> bool {
     of.get("securityContext").is_some_and(|context| has_field(context, "seccompProfile"))
 }
 
-fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_node_selection(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let selector = path.field("nodeSelector");
     for (key, _) in spec.get("nodeSelector").and_then(Value::as_map).into_iter().flat_map(|map| map.iter()) {
-        if let Some(words) = deprecated_label_warning(key) {
-            warn(selector.key(key).text(), words, lines);
+        if let Some(message) = deprecated_label_warning(key) {
+            warn(selector.key(key).text(), message, warnings);
         }
     }
     let affinity = path.field("affinity");
@@ -167,35 +172,35 @@ fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings
     let (required, required_path) = (node.get(field).unwrap_or(&NULL), node_path.field(field));
     let terms = required_path.field("nodeSelectorTerms");
     for (index, term) in list(required, "nodeSelectorTerms").iter().enumerate() {
-        warn_about_node_term(term, false, &terms.index(index), lines);
+        warn_about_node_term(term, false, &terms.index(index), warnings);
     }
     let field = "preferredDuringSchedulingIgnoredDuringExecution";
     let preferred = node_path.field(field);
     for (index, term) in list(node, field).iter().enumerate() {
         let place = preferred.index(index);
-        warn_about_node_term(term.get("preference").unwrap_or(&NULL), true, &place.field("preference"), lines);
+        warn_about_node_term(term.get("preference").unwrap_or(&NULL), true, &place.field("preference"), warnings);
     }
     let constraints = path.field("topologySpreadConstraints");
     for (index, constraint) in list(spec, "topologySpreadConstraints").iter().enumerate() {
         let key = text(constraint, "topologyKey");
-        if let Some(words) = deprecated_label_warning(key) {
-            warn(constraints.index(index).child("topologyKey"), format!("{key} is {words}"), lines);
+        if let Some(message) = deprecated_label_warning(key) {
+            warn(constraints.index(index).child("topologyKey"), format!("{key} is {message}"), warnings);
         }
-        warn_about_null_selector(constraint, &constraints.index(index), lines);
+        warn_about_null_selector(constraint, &constraints.index(index), warnings);
     }
 }
 
 /// Warns about deprecated labels in a required NodeSelectorTerm.
-pub fn warn_about_required_node_term(scope: &Scope<'_>, lines: &mut Warnings) {
-    warn_about_node_term(scope.value, false, scope.path, lines);
+pub fn warn_about_required_node_term(scope: &Scope<'_>, warnings: &mut Warnings) {
+    warn_about_node_term(scope.value, false, scope.path, warnings);
 }
 
-fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, warnings: &mut Warnings) {
     let expressions = path.field("matchExpressions");
     for (index, expression) in list(term, "matchExpressions").iter().enumerate() {
         let (key, place) = (text(expression, "key"), expressions.index(index));
-        if let Some(words) = deprecated_label_warning(key) {
-            warn(place.child("key"), format!("{key} is {words}"), lines);
+        if let Some(message) = deprecated_label_warning(key) {
+            warn(place.child("key"), format!("{key} is {message}"), warnings);
         }
         if !values {
             continue;
@@ -204,62 +209,58 @@ fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut
         for (index, value) in list(expression, "values").iter().enumerate() {
             let value = value.as_str().unwrap_or("");
             for wrong in formats::validate_label_value(value) {
-                warn(place.index(index).text(), format!("{value} is invalid, {wrong}"), lines);
+                warn(place.index(index).text(), format!("{value} is invalid, {wrong}"), warnings);
             }
         }
     }
 }
 
-fn warn_about_pod_affinity(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_pod_affinity(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let affinity = path.field("affinity");
     for kind in ["podAffinity", "podAntiAffinity"] {
         let (terms, place) = (spec.path(&["affinity", kind]).unwrap_or(&NULL), affinity.field(kind));
         let field = "requiredDuringSchedulingIgnoredDuringExecution";
         let required = place.field(field);
         for (index, term) in list(terms, field).iter().enumerate() {
-            warn_about_null_selector(term, &required.index(index), lines);
+            warn_about_null_selector(term, &required.index(index), warnings);
         }
         let field = "preferredDuringSchedulingIgnoredDuringExecution";
         let preferred = place.field(field);
         for (index, term) in list(terms, field).iter().enumerate() {
-            let place = preferred.index(index);
-            warn_about_null_selector(
-                term.get("podAffinityTerm").unwrap_or(&NULL),
-                &place.field("podAffinityTerm"),
-                lines,
-            );
+            let term = term.get("podAffinityTerm").unwrap_or(&NULL);
+            warn_about_null_selector(term, &preferred.index(index).field("podAffinityTerm"), warnings);
         }
     }
 }
 
-fn warn_about_null_selector(of: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_null_selector(of: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     if !has_field(of, "labelSelector") {
-        warn(path.child("labelSelector"), "a null labelSelector results in matching no pod", lines);
+        warn(path.child("labelSelector"), "a null labelSelector results in matching no pod", warnings);
     }
 }
 
-fn warn_about_duplicates(spec: &Value, path: &Path<'_>, (field, key): (&str, &str), lines: &mut Warnings) {
+fn warn_about_duplicates(spec: &Value, path: &Path<'_>, field: &str, key: &str, warnings: &mut Warnings) {
     let (items, place) = (list(spec, field), path.field(field));
     let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
         let value = text(item, key);
         if !seen.insert(value) {
-            warn(place.index(index).child(key), format!("duplicate {key} \"{value}\""), lines);
+            warn(place.index(index).child(key), format!("duplicate {key} \"{value}\""), warnings);
         }
     }
 }
 
-fn warn_about_fractional_bytes(amounts: &Value, name: &str, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_fractional_bytes(amounts: &Value, name: &str, path: &Path<'_>, warnings: &mut Warnings) {
     let Some(amount) = amounts.get(name).and_then(Value::as_str) else { return };
     // Invalid quantities have already been refused.
     let Ok(parsed) = Quantity::parse(amount) else { return };
     if parsed.as_milli() % 1000 != 0 {
-        let words = format!("fractional byte value \"{}\" is invalid, must be an integer", parsed.canonical());
-        warn(path.key(name).text(), words, lines);
+        let message = format!("fractional byte value \"{}\" is invalid, must be an integer", parsed.canonical());
+        warn(path.key(name).text(), message, warnings);
     }
 }
 
-fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let (variables, place) = (list(container, "env"), path.field("env"));
     let mut seen = BTreeSet::new();
     for (index, variable) in variables.iter().enumerate() {
@@ -270,29 +271,24 @@ fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, lines: &mut W
         // Do not warn if the value extends its previous definition, as in `$(PATH):/bin`.
         let (value, reference) = (text(variable, "value"), format!("$({name})"));
         if has_field(variable, "valueFrom") || value == reference || !value.contains(&reference) {
-            let words = format!("hides previous definition of \"{name}\", which may be dropped when using apply");
-            warn(place.index(index).text(), words, lines);
+            let message = format!("hides previous definition of \"{name}\", which may be dropped when using apply");
+            warn(place.index(index).text(), message, warnings);
         }
     }
 }
 
-fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_ports(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let mut all: Vec<(&Value, String)> = Vec::new();
     let mut names = BTreeMap::new();
-    for field in ["initContainers", "containers", "ephemeralContainers"] {
-        let place = path.field(field);
-        for (index, container) in list(spec, field).iter().enumerate() {
-            let place = place.index(index);
-            let place = place.field("ports");
-            for (index, port) in list(container, "ports").iter().enumerate() {
-                all.push((port, place.index(index).text()));
-            }
+    each_container(spec, path, &mut |container, path| {
+        for (index, port) in list(container, "ports").iter().enumerate() {
+            all.push((port, path.field("ports").index(index).text()));
         }
-    }
+    });
     let number = |port: &Value, field: &str| port.get(field).and_then(Value::as_i64).unwrap_or(0);
     let mut by_number: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, (port, place)) in all.iter().enumerate() {
-        if lines.len() >= WARNINGS_MAX {
+        if warnings.len() >= WARNINGS_MAX {
             return;
         }
         let (ip, host) = (text(port, "hostIP"), number(port, "hostPort"));
@@ -300,10 +296,10 @@ fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
             // Print the port as Go prints its struct.
             let (name, own, protocol) = (text(port, "name"), number(port, "containerPort"), text(port, "protocol"));
             let shown = format!("{{Name:{name} HostPort:0 ContainerPort:{own} Protocol:{protocol} HostIP:{ip}}}");
-            warn(place.clone(), format!("hostIP set without hostPort: {shown}"), lines);
+            warn(place.clone(), format!("hostIP set without hostPort: {shown}"), warnings);
         }
         let earlier = by_number.entry((number(port, "containerPort"), text(port, "protocol"))).or_default();
-        for (other, where_) in earlier.iter().take(WARNINGS_MAX).map(|other| &all[*other]) {
+        for (other, other_path) in earlier.iter().take(WARNINGS_MAX).map(|other| &all[*other]) {
             let (other_ip, other_host) = (text(other, "hostIP"), number(other, "hostPort"));
             let what = if (ip, host) == (other_ip, other_host) {
                 "duplicate"
@@ -314,7 +310,7 @@ fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
             } else {
                 continue;
             };
-            warn(place.clone(), format!("{what} port definition with {where_}"), lines);
+            warn(place.clone(), format!("{what} port definition with {other_path}"), warnings);
         }
         earlier.push(index);
     }
@@ -324,28 +320,28 @@ fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
             _ if name.is_empty() => {}
             None => drop(names.insert(name, place)),
             Some(other) => {
-                let words = format!(
+                let message = format!(
                     "duplicate port name \"{name}\" with {other}, services and probes that select ports by name will use {other}"
                 );
-                warn(place.clone(), words, lines);
+                warn(place.clone(), message, warnings);
             }
         }
     }
 }
 
-fn warn_about_volumes(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
+fn warn_about_volumes(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let place = path.field("volumes");
     for (index, volume) in list(spec, "volumes").iter().enumerate() {
-        for (_, shown, words) in DEPRECATED_VOLUMES.iter().filter(|(field, ..)| has_field(volume, field)) {
-            warn(place.index(index).child(shown), *words, lines);
+        for (_, shown, message) in DEPRECATED_VOLUMES.iter().filter(|(field, ..)| has_field(volume, field)) {
+            warn(place.index(index).child(shown), *message, warnings);
         }
         if let Some(spec) = volume.path(&["ephemeral", "volumeClaimTemplate", "spec"]) {
             let place = place.index(index);
-            claim::warn_about_fractions(spec, &place.field("ephemeral.volumeClaimTemplate.spec"), lines);
+            claim::warn_about_fractions(spec, &place.field("ephemeral.volumeClaimTemplate.spec"), warnings);
         }
     }
     for volume in list(spec, "volumes") {
-        warn_about_overlaps(volume, lines);
+        warn_about_overlaps(volume, warnings);
     }
 }
 
@@ -372,7 +368,7 @@ fn volume_files<'a>(of: &'a Value, source: &str) -> Vec<VolumeFile<'a>> {
 }
 
 /// Warns about files in a volume whose paths are equal or nested.
-fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
+fn warn_about_overlaps(volume: &Value, warnings: &mut Warnings) {
     let name = text(volume, "name");
     let (what, all) = if let Some(map) = volume.get("configMap") {
         (format!("ConfigMap \"{}\"", text(map, "name")), volume_files(map, ""))
@@ -384,7 +380,7 @@ fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
         let mut all = Vec::new();
         for source in list(projected, "sources") {
             if source.as_map().is_none_or(|fields| fields.is_empty()) {
-                warn("<nil>".to_owned(), format!("volume \"{name}\" (Projected) has no sources provided"), lines);
+                warn("<nil>".to_owned(), format!("volume \"{name}\" (Projected) has no sources provided"), warnings);
             }
             all.extend(projected_files(source));
         }
@@ -395,11 +391,11 @@ fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
     let mut earlier: BTreeSet<(&str, usize)> = BTreeSet::new();
     for (index, file) in all.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
         for other in find_overlapping(&earlier, file.path) {
-            if lines.len() >= WARNINGS_MAX {
+            if warnings.len() >= WARNINGS_MAX {
                 return;
             }
-            let words = format!("volume \"{name}\" ({what}): overlapping paths: {file} with {}", all[other]);
-            warn("<nil>".to_owned(), words, lines);
+            let message = format!("volume \"{name}\" ({what}): overlapping paths: {file} with {}", all[other]);
+            warn("<nil>".to_owned(), message, warnings);
         }
         earlier.insert((file.path, index));
     }

@@ -71,9 +71,9 @@ pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violat
     let version = version.unwrap_or(NEWEST_MINOR).min(NEWEST_MINOR);
     let annotations = pod.path(&["metadata", "annotations"]).unwrap_or(&NULL);
     let subject = PodUnderCheck { annotations, spec: pod.get("spec").unwrap_or(&NULL) };
-    let holds = |check: &&Check| check.level <= level && check.since <= version;
-    let replaced: Vec<&str> = CHECKS.iter().filter(holds).map(|check| check.replaces).collect();
-    let checks = CHECKS.iter().filter(holds).filter(|check| !replaced.contains(&check.name));
+    let applies = |check: &&Check| check.level <= level && check.since <= version;
+    let replaced: Vec<&str> = CHECKS.iter().filter(applies).map(|check| check.replaces).collect();
+    let checks = CHECKS.iter().filter(applies).filter(|check| !replaced.contains(&check.name));
     checks.filter_map(|check| (check.run)(subject, version)).collect()
 }
 
@@ -86,8 +86,8 @@ impl<'v> PodUnderCheck<'v> {
     }
 
     /// The names of the containers for which a condition holds.
-    fn containers_where(self, does: impl Fn(&Value) -> bool) -> Vec<&'v str> {
-        self.containers().filter(|container| does(container)).map(|container| text(container, "name")).collect()
+    fn containers_where(self, condition: &dyn Fn(&Value) -> bool) -> Vec<&'v str> {
+        self.containers().filter(|container| condition(container)).map(|container| text(container, "name")).collect()
     }
 
     fn on_windows(self) -> bool {
@@ -128,14 +128,12 @@ fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
         security_field(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned)
     };
     let bad = |holder: &Value| profile(holder).filter(|kind| !matches!(&kind[..], "RuntimeDefault" | "Localhost"));
-    let names = pod.containers_where(|container| bad(container).is_some());
+    let names = pod.containers_where(&|container| bad(container).is_some());
     let values: BTreeSet<String> = pod.containers().chain([pod.spec]).filter_map(bad).collect();
     let mut values: Vec<String> = values.into_iter().collect();
     let mut annotations: Vec<String> = pod
         .annotations
-        .as_map()
-        .into_iter()
-        .flatten()
+        .entries()
         .filter_map(|(key, value)| Some((key, value.as_str()?)))
         .filter(|(key, value)| {
             key.starts_with(CONTAINER) && !matches!(*value, "" | "runtime/default") && !value.starts_with("localhost/")
@@ -143,17 +141,20 @@ fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
         .map(|(key, value)| format!("{key}={}", quote(value)))
         .collect();
     annotations.sort();
-    let by = [
-        Some(describe_setters(bad(pod.spec).is_some(), &names)).filter(|by| !by.is_empty()),
+    let setters = [
+        Some(describe_setters(bad(pod.spec).is_some(), &names)).filter(|setters| !setters.is_empty()),
         (!annotations.is_empty()).then(|| pluralize("annotation", "annotations", annotations.len()).to_owned()),
     ];
-    let by: Vec<String> = by.into_iter().flatten().collect();
-    if by.is_empty() {
+    let setters: Vec<String> = setters.into_iter().flatten().collect();
+    if setters.is_empty() {
         return None;
     }
     values.extend(annotations);
     let reason = pluralize("forbidden AppArmor profile", "forbidden AppArmor profiles", values.len());
-    new_violation(reason, format!("{} must not set AppArmor profile type to {}", by.join(" and "), join_quoted(values)))
+    new_violation(
+        reason,
+        format!("{} must not set AppArmor profile type to {}", setters.join(" and "), join_quoted(values)),
+    )
 }
 
 fn added_capabilities(container: &Value) -> impl Iterator<Item = &str> {
@@ -162,7 +163,7 @@ fn added_capabilities(container: &Value) -> impl Iterator<Item = &str> {
 
 fn describe_forbidden_capabilities(pod: PodUnderCheck<'_>, allowed: &[&str]) -> Option<String> {
     let bad = |name: &&str| !allowed.contains(name);
-    let names = pod.containers_where(|container| added_capabilities(container).any(|name| bad(&name)));
+    let names = pod.containers_where(&|container| added_capabilities(container).any(|name| bad(&name)));
     let capabilities: BTreeSet<&str> = pod.containers().flat_map(added_capabilities).filter(bad).collect();
     let detail = || {
         let capabilities = join_quoted(capabilities);
@@ -213,7 +214,7 @@ fn check_host_ports(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
         let ports = list(container, "ports").iter();
         ports.filter_map(|port| port.get("hostPort").and_then(Value::as_i64)).filter(|port| *port != 0)
     }
-    let names = pod.containers_where(|container| used_ports(container).next().is_some());
+    let names = pod.containers_where(&|container| used_ports(container).next().is_some());
     if names.is_empty() {
         return None;
     }
@@ -237,7 +238,7 @@ fn check_probe_hosts(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
         hosts.filter(|host| !host.is_empty())
     }
     let names: BTreeSet<&str> =
-        pod.containers_where(|container| hosts(container).next().is_some()).into_iter().collect();
+        pod.containers_where(&|container| hosts(container).next().is_some()).into_iter().collect();
     if names.is_empty() {
         return None;
     }
@@ -252,7 +253,7 @@ fn check_probe_hosts(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 }
 
 fn check_privileged(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
-    let names = pod.containers_where(|container| security_field(container, "privileged").as_bool() == Some(true));
+    let names = pod.containers_where(&|container| security_field(container, "privileged").as_bool() == Some(true));
     if names.is_empty() {
         return None;
     }
@@ -263,7 +264,7 @@ fn check_proc_mount(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     fn forbidden_value(container: &Value) -> Option<&str> {
         security_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
     }
-    let names = pod.containers_where(|container| forbidden_value(container).is_some());
+    let names = pod.containers_where(&|container| forbidden_value(container).is_some());
     if names.is_empty() {
         return None;
     }
@@ -283,9 +284,9 @@ fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     }
     let set = |holder: &Value, field: &str| !text(options(holder), field).is_empty();
     let bad = |holder: &Value| !allowed(text(options(holder), "type")) || set(holder, "user") || set(holder, "role");
-    let names = pod.containers_where(bad);
-    let by = describe_setters(bad(pod.spec), &names);
-    if by.is_empty() {
+    let names = pod.containers_where(&bad);
+    let setters = describe_setters(bad(pod.spec), &names);
+    if setters.is_empty() {
         return None;
     }
     let holders = || pod.containers().chain([pod.spec]);
@@ -297,7 +298,7 @@ fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
         holders().any(|holder| set(holder, "role")).then(|| "role may not be set".to_owned()),
     ];
     let data = data.into_iter().flatten().collect::<Vec<_>>().join("; ");
-    new_violation("seLinuxOptions", format!("{by} set forbidden securityContext.seLinuxOptions: {data}"))
+    new_violation("seLinuxOptions", format!("{setters} set forbidden securityContext.seLinuxOptions: {data}"))
 }
 
 fn seccomp_profile_type(holder: &Value) -> Option<&str> {
@@ -314,15 +315,15 @@ fn check_unconfined(pod: PodUnderCheck<'_>) -> Option<Violation> {
     fn forbidden_value(holder: &Value) -> Option<&str> {
         seccomp_profile_type(holder).filter(|kind| !is_confined(kind))
     }
-    let names = pod.containers_where(|container| forbidden_value(container).is_some());
-    let by = describe_setters(forbidden_value(pod.spec).is_some(), &names);
-    if by.is_empty() {
+    let names = pod.containers_where(&|container| forbidden_value(container).is_some());
+    let setters = describe_setters(forbidden_value(pod.spec).is_some(), &names);
+    if setters.is_empty() {
         return None;
     }
     let values: BTreeSet<&str> = pod.containers().chain([pod.spec]).filter_map(forbidden_value).collect();
     new_violation(
         "seccompProfile",
-        format!("{by} must not set securityContext.seccompProfile.type to {}", join_quoted(values)),
+        format!("{setters} must not set securityContext.seccompProfile.type to {}", join_quoted(values)),
     )
 }
 
@@ -366,7 +367,7 @@ fn check_sysctls(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
         ("net.ipv4.tcp_wmem", 32),
     ];
     let is_allowed = |name: &str| ALLOWED.iter().any(|(known, since)| *known == name && *since <= version);
-    let set = security_field(pod.spec, "sysctls").as_list().unwrap_or(&[]);
+    let set = security_field(pod.spec, "sysctls").items();
     let bad: Vec<&str> = set.iter().map(|one| text(one, "name")).filter(|name| !is_allowed(name)).collect();
     if bad.is_empty() { None } else { new_violation("forbidden sysctls", bad.join(", ")) }
 }
@@ -375,16 +376,16 @@ fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violatio
     let is_set = |holder: &Value| {
         security_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
     };
-    let by = describe_setters(is_set(pod.spec), &pod.containers_where(is_set));
-    if by.is_empty() {
+    let setters = describe_setters(is_set(pod.spec), &pod.containers_where(&is_set));
+    if setters.is_empty() {
         return None;
     }
-    new_violation("hostProcess", format!("{by} must not set securityContext.windowsOptions.hostProcess=true"))
+    new_violation("hostProcess", format!("{setters} must not set securityContext.windowsOptions.hostProcess=true"))
 }
 
 fn check_privilege_escalation(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     let names = pod
-        .containers_where(|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
+        .containers_where(&|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
     if names.is_empty() || (version >= 25 && pod.on_windows()) {
         return None;
     }
@@ -399,7 +400,7 @@ fn check_capabilities_dropped(pod: PodUnderCheck<'_>, version: u32) -> Option<Vi
     let drops_all = |container: &Value| {
         list(security_field(container, "capabilities"), "drop").iter().any(|name| name.as_str() == Some("ALL"))
     };
-    let keeping = pod.containers_where(|container| !drops_all(container));
+    let keeping = pod.containers_where(&|container| !drops_all(container));
     let keeping = (!keeping.is_empty())
         .then(|| format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", describe_containers(&keeping)));
     let details: Vec<String> =
@@ -421,7 +422,7 @@ fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     ];
     /// The type of a volume: the only field besides its name.
     fn kind(volume: &Value) -> &str {
-        let mut fields = volume.as_map().into_iter().flatten();
+        let mut fields = volume.entries();
         let kind = fields.find(|(field, value)| field.as_str() != "name" && !value.is_null());
         kind.map_or("unknown", |(field, _)| field.as_str())
     }
@@ -439,25 +440,25 @@ fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 
 fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
-    let says = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
-    let by = describe_setters(
-        says(pod.spec) == Some(false),
-        &pod.containers_where(|container| says(container) == Some(false)),
+    let runs_as_non_root = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
+    let setters = describe_setters(
+        runs_as_non_root(pod.spec) == Some(false),
+        &pod.containers_where(&|container| runs_as_non_root(container) == Some(false)),
     );
-    if !by.is_empty() {
-        return new_violation(REASON, format!("{by} must not set securityContext.runAsNonRoot=false"));
+    if !setters.is_empty() {
+        return new_violation(REASON, format!("{setters} must not set securityContext.runAsNonRoot=false"));
     }
-    let silent = pod.containers_where(|container| says(container).is_none());
-    if silent.is_empty() || says(pod.spec) == Some(true) {
+    let unset = pod.containers_where(&|container| runs_as_non_root(container).is_none());
+    if unset.is_empty() || runs_as_non_root(pod.spec) == Some(true) {
         return None;
     }
-    new_violation(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", describe_containers(&silent)))
+    new_violation(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", describe_containers(&unset)))
 }
 
 fn check_run_as_user(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let is_root = |holder: &Value| security_field(holder, "runAsUser").as_i64() == Some(0);
-    let by = describe_setters(is_root(pod.spec), &pod.containers_where(is_root));
-    if by.is_empty() { None } else { new_violation("runAsUser=0", format!("{by} must not set runAsUser=0")) }
+    let setters = describe_setters(is_root(pod.spec), &pod.containers_where(&is_root));
+    if setters.is_empty() { None } else { new_violation("runAsUser=0", format!("{setters} must not set runAsUser=0")) }
 }
 
 fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
@@ -467,13 +468,13 @@ fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> 
     if let Some(violation) = check_unconfined(pod) {
         return Some(violation);
     }
-    let silent = pod.containers_where(|container| seccomp_profile_type(container).is_none());
-    if silent.is_empty() || seccomp_profile_type(pod.spec).is_some() {
+    let unset = pod.containers_where(&|container| seccomp_profile_type(container).is_none());
+    if unset.is_empty() || seccomp_profile_type(pod.spec).is_some() {
         return None;
     }
     let detail = format!(
         "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"",
-        describe_containers(&silent)
+        describe_containers(&unset)
     );
     new_violation("seccompProfile", detail)
 }

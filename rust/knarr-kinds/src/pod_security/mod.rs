@@ -6,7 +6,7 @@
 //! pod-security.kubernetes.io/warn: restricted             warns whoever creates such pods or templates
 //! pod-security.kubernetes.io/audit: restricted            notes violations in the audit event
 //! ```
-//! The cluster's [`Defaults`] count for each label that is missing. [`Exemptions`] are not checked at all.
+//! The cluster's [`Defaults`] replace each label that is missing. [`Exemptions`] are not checked at all.
 
 mod audit;
 mod checks;
@@ -163,16 +163,13 @@ impl Plugin for PodSecurity {
         if self.exemption(request, object).is_some() {
             return Ok(());
         }
-        let LevelVersion { level, version } = self.policy(namespace).0.enforce;
-        let violations = violations(object, level, version);
+        let standard = self.policy(namespace).0.enforce;
+        let violations = violations(object, standard.level, standard.version);
         if violations.is_empty() {
             return Ok(());
         }
-        let standard = LevelVersion { level, version };
-        Err(request.forbidden(
-            object,
-            format_args!("violates PodSecurity \"{standard}\": {}", describe_violations(&violations)),
-        ))
+        let why = format!("violates PodSecurity \"{standard}\": {}", describe_violations(&violations));
+        Err(request.forbidden(object, why))
     }
 
     fn annotations(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<(String, String)> {
@@ -225,7 +222,7 @@ fn invalid_namespace(namespace: &Value, errors: &[FieldError]) -> Denial {
 fn check_existing_pods(namespace: &str, standard: LevelVersion, pods: Vec<&Value>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let (first, others): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {
-        let owners = pod.path(&["metadata", "ownerReferences"]).and_then(Value::as_list).unwrap_or(&[]);
+        let owners = pod.list_at(&["metadata", "ownerReferences"]);
         let controller = owners.iter().find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true));
         controller.is_none_or(|owner| seen.insert(text(owner, "uid")))
     });

@@ -21,11 +21,10 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, metadata};
 use knarr_value::quantity::Format;
-use knarr_value::{Map, Quantity, Str, Value};
-use serde::Deserialize;
+use knarr_value::{Map, Quantity, Str, Value, value};
 
 use crate::pod::{is_standard_quota, validate_amount, validate_resource_name};
-use crate::{build_behavior, build_plugin, go_struct, list, text};
+use crate::{go_struct, list, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -34,8 +33,8 @@ pub const NATIVES: Natives = Natives {
         ("sameScopes", Rule::Plain(validate_scopes_unchanged)),
     ],
     cells: &[("quota.requests", |row| usage_cell(row, false)), ("quota.limits", |row| usage_cell(row, true))],
-    plugins: &[("ResourceQuota", build_plugin::<ResourceQuota>)],
-    behaviors: &[("quota", build_behavior::<QuotaBehavior>)],
+    plugins: &[("ResourceQuota", |settings| without_settings(settings, ResourceQuota))],
+    behaviors: &[("quota", |_| Ok(Box::new(QuotaBehavior)))],
     ..Natives::NONE
 };
 
@@ -43,7 +42,7 @@ const QUOTAS: &str = "resourcequotas";
 
 /// Checks a map of amounts by resource.
 fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    for (name, value) in scope.value.as_map().into_iter().flatten() {
+    for (name, value) in scope.value.entries() {
         let path = scope.path.key(name).text();
         validate_resource_name(name, &path, errors);
         if !name.contains('/') && !is_standard_quota(name) {
@@ -78,7 +77,7 @@ fn scope_applies_to(scope: &str, resource: &str) -> bool {
 
 /// Checks the spec: its scopes must exist, be consistent, and apply to the limited resources.
 fn validate_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let bounded: Vec<&str> = scope.get("hard").as_map().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+    let bounded: Vec<&str> = scope.get("hard").entries().map(|(name, _)| name.as_str()).collect();
     let mut known_fits = BTreeMap::new();
     let mut applies = |name: &str| {
         scope_resources(name).is_none()
@@ -88,7 +87,7 @@ fn validate_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     };
     let (all_scopes, path) = (scope.get("scopes"), scope.path.field("scopes"));
     let invalid = |path: String, value: &Value, detail: &str| FieldError::invalid(path, value.clone(), detail);
-    let names: BTreeSet<&str> = all_scopes.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
+    let names: BTreeSet<&str> = all_scopes.items().iter().filter_map(Value::as_str).collect();
     // Cap these errors, because they are identical and each prints the whole list.
     for _ in names.iter().filter(|name| scope_resources(name).is_none()).take(REPEATED_ERRORS_MAX) {
         errors.push(invalid(path.text(), all_scopes, "unsupported scope"));
@@ -144,15 +143,13 @@ fn validate_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn format_selector(expressions: &[Value]) -> Value {
     let fields =
         [("ScopeName", "scopeName", "".into()), ("Operator", "operator", "".into()), ("Values", "values", Value::Null)];
-    let mut shown = Map::new();
-    shown.insert("MatchExpressions", Value::List(expressions.iter().map(|one| go_struct(one, &fields)).collect()));
-    Value::Map(shown)
+    value!({"MatchExpressions": expressions.iter().map(|one| go_struct(one, &fields)).collect::<Value>()})
 }
 
 /// Checks the scopes on update: they must not change, except for their order.
 fn validate_scopes_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let set = |value: &Value| -> BTreeSet<Str> {
-        value.as_list().unwrap_or(&[]).iter().filter_map(|one| Some(Str::from(one.as_str()?))).collect()
+        value.items().iter().filter_map(|one| Some(Str::from(one.as_str()?))).collect()
     };
     if scope.old.is_some_and(|old| set(old) != set(scope.value)) {
         errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), "field is immutable"));
@@ -162,8 +159,7 @@ fn validate_scopes_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Formats usage as `pods: 1/3, ...`. With `limits`, shows only the `limits.*` resources; otherwise all others.
 fn usage_cell(row: &Row<'_>, limits: bool) -> Value {
     let map = |field: &str| row.object.path(&["status", field]).and_then(Value::as_map);
-    let mut hard: Vec<(&Str, &Value)> = map("hard").into_iter().flatten().collect();
-    hard.sort_by_key(|(name, _)| *name);
+    let hard = map("hard").map(Map::sorted_entries).unwrap_or_default();
     let text = |value: Option<&Value>| value.and_then(Value::as_str).unwrap_or("0").to_owned();
     let lines = hard.into_iter().filter(|(name, _)| name.starts_with("limits.") == limits).map(|(name, most)| {
         format!("{name}: {}/{}", text(map("used").and_then(|used| used.get(name))), text(Some(most)))
@@ -190,7 +186,7 @@ fn is_fractional(resource: &str) -> bool {
     matches!(resource, "cpu" | "requests.cpu" | "limits.cpu")
 }
 
-/// The inverse of [`to_counter_units`], in the same format as the limit.
+/// Formats a counter's value as a quantity, in the same format as its limit.
 fn format_counter(resource: &str, amount: i64, bound: &Quantity) -> String {
     let quantity = match bound.format() {
         _ if is_fractional(resource) => Quantity::milli(amount),
@@ -200,8 +196,7 @@ fn format_counter(resource: &str, amount: i64, bound: &Quantity) -> String {
     quantity.canonical()
 }
 
-#[derive(Deserialize)]
-struct QuotaBehavior {}
+struct QuotaBehavior;
 
 impl Behavior for QuotaBehavior {
     /// Releases the counters of resources that are no longer limited, because they would go stale. If the scope
@@ -252,9 +247,7 @@ impl Behavior for QuotaBehavior {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ResourceQuota {}
+struct ResourceQuota;
 
 impl Plugin for ResourceQuota {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
@@ -269,7 +262,7 @@ impl Plugin for ResourceQuota {
         }
     }
 
-    /// If a quota limits cpu or memory, each container must specify it.
+    /// Checks that each container specifies CPU and memory if a quota limits them.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !usage::must_specify_resources(request, pod) {
             return Ok(());
@@ -327,26 +320,26 @@ fn counts_of(
     request: &AdmissionRequest<'_>,
     object: &Value,
     reads: Reads<'_>,
-    taken: impl FnOnce() -> usage::Usage,
+    amounts: impl FnOnce() -> usage::Usage,
 ) -> Vec<Count> {
     // Skip a quota that this request deletes, because its counters are deleted too.
-    let goes = |quota: &Value| {
+    let is_being_deleted = |quota: &Value| {
         request.operation == Operation::Delete
             && (request.group, request.resource) == ("", QUOTAS)
             && metadata::name(quota) == request.name
     };
     let quotas: Vec<&Value> = find_objects(reads, QUOTAS)
-        .filter(|quota| !goes(quota) && usage::quota_applies_to(quota, request, object))
+        .filter(|quota| !is_being_deleted(quota) && usage::quota_applies_to(quota, request, object))
         .collect();
     if quotas.is_empty() {
         return Vec::new();
     }
-    let taken = &taken();
+    let amounts = &amounts();
     // A status reports what has already happened, so it is counted but never refused.
     let enforced = request.subresource != "status";
     let counts = quotas.into_iter().flat_map(|quota| {
         hard_limits(quota).filter_map(move |(name, bound)| {
-            let amount = *taken.get(name.as_str())?;
+            let amount = *amounts.get(name.as_str())?;
             let counter = format!("{}{name}", counter_prefix(quota));
             Some(Count { counter, amount, max: if enforced { to_counter_units(name, &bound) } else { i64::MAX } })
         })

@@ -44,38 +44,38 @@ pub fn may_change_usage(request: &AdmissionRequest<'_>, object: &Value) -> bool 
 }
 
 pub fn compute_usage(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
-    let mut taken = Usage::new();
+    let mut usage = Usage::new();
     let count = match request.group {
         "" => format!("count/{}", request.resource),
         group => format!("count/{}.{group}", request.resource),
     };
-    taken.insert(count, 1);
+    usage.insert(count, 1);
     let spec = object.get("spec").unwrap_or(&NULL);
     match (request.group, request.resource) {
         ("", "pods") if has_ended(object) => {}
-        ("", "pods") => add_pod(spec, &mut taken),
-        ("", "services") => add_service(spec, &mut taken),
-        ("", "persistentvolumeclaims") => add_claim(object, spec, &mut taken),
+        ("", "pods") => add_pod(spec, &mut usage),
+        ("", "services") => add_service(spec, &mut usage),
+        ("", "persistentvolumeclaims") => add_claim(object, spec, &mut usage),
         ("", name @ ("configmaps" | "secrets" | "replicationcontrollers" | "resourcequotas")) => {
-            taken.insert(name.to_owned(), 1);
+            usage.insert(name.to_owned(), 1);
         }
-        ("resource.k8s.io", "resourceclaims") => add_devices(spec, &mut taken),
+        ("resource.k8s.io", "resourceclaims") => add_devices(spec, &mut usage),
         _ => {}
     }
-    taken
+    usage
 }
 
-/// The usage that a pod stuck in deletion releases, because its node may be lost: everything but its object count. As
-/// in Kubernetes, this happens one grace period after the deletionTimestamp.
+/// Returns the usage that a pod no longer counts for if it is stuck in deletion, as on a lost node. As in Kubernetes,
+/// all but its object count expires one grace period after the deletionTimestamp.
 pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));
     let grace = pod_object.path(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
     let end = deleted.into_iter().zip(grace).map(|(at, grace)| at.seconds.saturating_add(grace)).next();
-    let mut taken = Usage::new();
+    let mut usage = Usage::new();
     if !has_ended(pod_object) && end.is_some_and(|end| now.0 > end.saturating_mul(1_000_000)) {
-        add_pod(pod_object.get("spec").unwrap_or(&NULL), &mut taken);
+        add_pod(pod_object.get("spec").unwrap_or(&NULL), &mut usage);
     }
-    taken
+    usage
 }
 
 /// Whether a pod must be checked for the resources that its quotas require: it is new, resized, or changes scope.
@@ -96,40 +96,40 @@ fn has_deadline(pod: &Value) -> bool {
     pod.path(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64).is_some()
 }
 
-fn add_pod(spec: &Value, taken: &mut Usage) {
-    taken.insert("pods".into(), 1);
+fn add_pod(spec: &Value, usage: &mut Usage) {
+    usage.insert("pods".into(), 1);
     let requests = pod_requests(spec, (0, 0));
     let basic = |of: &Resources| [("cpu", of.milli_cpu), ("memory", of.memory), ("ephemeral-storage", of.storage)];
     for (name, amount) in basic(&requests) {
-        taken.insert(name.into(), amount);
-        taken.insert(format!("requests.{name}"), amount);
+        usage.insert(name.into(), amount);
+        usage.insert(format!("requests.{name}"), amount);
     }
     for (name, amount) in basic(&pod_limits(spec)) {
-        taken.insert(format!("limits.{name}"), amount);
+        usage.insert(format!("limits.{name}"), amount);
     }
     for (name, amount) in &requests.scalar {
         if name.starts_with("hugepages-") {
-            taken.insert(name.to_string(), *amount);
+            usage.insert(name.to_string(), *amount);
         }
-        taken.insert(format!("requests.{name}"), *amount);
+        usage.insert(format!("requests.{name}"), *amount);
     }
 }
 
-fn add_service(spec: &Value, taken: &mut Usage) {
+fn add_service(spec: &Value, usage: &mut Usage) {
     let ports = list(spec, "ports");
-    let balanced = text(spec, "type") == "LoadBalancer";
+    let is_load_balancer = text(spec, "type") == "LoadBalancer";
     let given = || ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0).count();
-    let on_nodes = match spec.get("allocateLoadBalancerNodePorts").and_then(Value::as_bool) {
-        Some(false) if balanced => given(),
-        _ if balanced || text(spec, "type") == "NodePort" => ports.len(),
+    let node_ports = match spec.get("allocateLoadBalancerNodePorts").and_then(Value::as_bool) {
+        Some(false) if is_load_balancer => given(),
+        _ if is_load_balancer || text(spec, "type") == "NodePort" => ports.len(),
         _ => 0,
     };
-    taken.insert("services".into(), 1);
-    taken.insert("services.loadbalancers".into(), i64::from(balanced));
-    taken.insert("services.nodeports".into(), on_nodes as i64);
+    usage.insert("services".into(), 1);
+    usage.insert("services.loadbalancers".into(), i64::from(is_load_balancer));
+    usage.insert("services.nodeports".into(), node_ports as i64);
 }
 
-fn add_claim(object: &Value, spec: &Value, taken: &mut Usage) {
+fn add_claim(object: &Value, spec: &Value, usage: &mut Usage) {
     let storage = |place: Option<&Value>| place.map_or(0, |value| quantity_to_i64(value, false));
     let asked = storage(spec.path(&["resources", "requests", "storage"]));
     let size = asked.max(storage(object.path(&["status", "allocatedResources", "storage"])));
@@ -138,20 +138,20 @@ fn add_claim(object: &Value, spec: &Value, taken: &mut Usage) {
         old => old,
     };
     for (name, amount) in [("persistentvolumeclaims", 1), ("requests.storage", size)] {
-        taken.insert(name.into(), amount);
+        usage.insert(name.into(), amount);
         if !class.is_empty() {
-            taken.insert(format!("{class}{STORAGE_CLASS_INFIX}{name}"), amount);
+            usage.insert(format!("{class}{STORAGE_CLASS_INFIX}{name}"), amount);
         }
     }
 }
 
 /// Adds a claim's device counts by class. Among alternative requests, the largest count is charged.
-fn add_devices(spec: &Value, taken: &mut Usage) {
+fn add_devices(spec: &Value, usage: &mut Usage) {
     let count = |request: &Value| match text(request, "allocationMode") {
         "All" => DEVICES_MAX,
         _ => request.get("count").and_then(Value::as_i64).unwrap_or(0),
     };
-    for request in spec.path(&["devices", "requests"]).and_then(Value::as_list).unwrap_or(&[]) {
+    for request in spec.list_at(&["devices", "requests"]) {
         let mut most = Usage::new();
         let exactly = request.get("exactly").into_iter();
         for one in exactly.chain(list(request, "firstAvailable")) {
@@ -159,7 +159,7 @@ fn add_devices(spec: &Value, taken: &mut Usage) {
             *devices = count(one).max(*devices);
         }
         for (class, devices) in most {
-            let sum = taken.entry(class).or_default();
+            let sum = usage.entry(class).or_default();
             *sum = sum.saturating_add(devices);
         }
     }
@@ -221,17 +221,18 @@ fn claim_matches_scope(expression: &Value, claim: &Value) -> bool {
 /// Whether a pod has affinity terms that refer to other namespaces.
 fn has_cross_namespace_affinity(spec: &Value) -> bool {
     let affinity = spec.get("affinity").unwrap_or(&NULL);
-    let out = |term: &Value| !list(term, "namespaces").is_empty() || term.get("namespaceSelector").is_some();
+    let crosses_namespaces =
+        |term: &Value| !list(term, "namespaces").is_empty() || term.get("namespaceSelector").is_some();
     ["podAffinity", "podAntiAffinity"].iter().filter_map(|kind| affinity.get(kind)).any(|terms| {
-        list(terms, "requiredDuringSchedulingIgnoredDuringExecution").iter().any(out)
+        list(terms, "requiredDuringSchedulingIgnoredDuringExecution").iter().any(crosses_namespaces)
             || list(terms, "preferredDuringSchedulingIgnoredDuringExecution")
                 .iter()
-                .any(|term| out(term.get("podAffinityTerm").unwrap_or(&NULL)))
+                .any(|term| crosses_namespaces(term.get("podAffinityTerm").unwrap_or(&NULL)))
     })
 }
 
-/// The cpu and memory limits of a quota that containers do not specify: `limits.cpu for: a,b; memory for: b`. With
-/// pod-level resources, the containers need not specify them.
+/// Lists the containers that omit a CPU or memory value which the quota limits: `limits.cpu for: a,b; memory for: b`. A
+/// pod with pod-level resources may omit them.
 pub fn describe_missing<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
     if ["requests", "limits"].iter().any(|which| amounts(spec, which).next().is_some()) {
@@ -244,10 +245,10 @@ pub fn describe_missing<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>)
         if !matches!(resource, "cpu" | "memory") || !matches!(which, "requests" | "limits") {
             continue;
         }
-        let says = |container: &&Value| is_unset(container.path(&["resources", which, resource]).unwrap_or(&NULL));
-        let silent: BTreeSet<&str> = containers().filter(says).map(|container| text(container, "name")).collect();
-        if !silent.is_empty() {
-            lines.insert(format!("{name} for: {}", silent.into_iter().collect::<Vec<_>>().join(",")));
+        let omits = |container: &&Value| is_unset(container.path(&["resources", which, resource]).unwrap_or(&NULL));
+        let omitting: BTreeSet<&str> = containers().filter(omits).map(|container| text(container, "name")).collect();
+        if !omitting.is_empty() {
+            lines.insert(format!("{name} for: {}", omitting.into_iter().collect::<Vec<_>>().join(",")));
         }
     }
     lines.into_iter().collect::<Vec<_>>().join("; ")

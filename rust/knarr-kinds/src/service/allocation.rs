@@ -283,7 +283,7 @@ impl Allocation<'_> {
     /// The cluster's own range and those of ServiceCIDRs.
     fn ranges(&self) -> Vec<Network> {
         let held = self.cluster.reserved_keys(service_cidr::KEY_PREFIX).into_iter();
-        let others = held.filter_map(|key| service_cidr::parse_range(key.rsplit_once('/')?.0));
+        let others = held.filter_map(|key| Network::parse(key.rsplit_once('/')?.0));
         [self.allocator.service_cidr].into_iter().chain(others).collect()
     }
 

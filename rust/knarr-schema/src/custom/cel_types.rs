@@ -16,7 +16,7 @@ pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
         "integer" => Decl::int(),
         "number" => Decl::double(),
         "string" => {
-            let values = list_field(schema, "enum").iter().filter_map(Value::as_str);
+            let values = schema.list_at(&["enum"]).iter().filter_map(Value::as_str);
             Decl::string(schema.str_at(&["format"]), limit("maxLength"), values.map(|s| s.len() as u64).max())
         }
         "array" => match schema.get("items") {
@@ -40,7 +40,7 @@ fn list_type(schema: &Value) -> ListType {
     match schema.str_at(&["x-kubernetes-list-type"]) {
         "set" => ListType::Set,
         "map" => {
-            let keys = list_field(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
+            let keys = schema.list_at(&["x-kubernetes-list-map-keys"]).iter().filter_map(Value::as_str);
             ListType::Keys(keys.map(Into::into).collect())
         }
         _ => ListType::Atomic,
@@ -48,12 +48,11 @@ fn list_type(schema: &Value) -> ListType {
 }
 
 fn object_decl(schema: &Value, object: bool) -> Decl {
-    let none = Map::new();
-    let mut properties = schema.get("properties").and_then(Value::as_map).unwrap_or(&none).clone();
+    let mut properties = schema.get("properties").and_then(Value::as_map).cloned().unwrap_or_default();
     if object {
         add_resource_fields(&mut properties);
     }
-    let required: BTreeSet<&str> = list_field(schema, "required").iter().filter_map(Value::as_str).collect();
+    let required: BTreeSet<&str> = schema.list_at(&["required"]).iter().filter_map(Value::as_str).collect();
     Decl::object(properties.iter().map(|(name, inner)| Property {
         name,
         decl: child_decl(inner),
@@ -80,8 +79,4 @@ fn add_resource_fields(properties: &mut Map) {
     properties.insert("metadata", value!({"type": "object", "properties": names}));
     properties.insert("kind", text.clone());
     properties.insert("apiVersion", text);
-}
-
-fn list_field<'a>(schema: &'a Value, name: &str) -> &'a [Value] {
-    schema.get(name).and_then(Value::as_list).unwrap_or_default()
 }

@@ -7,6 +7,7 @@
 //! after its schema has become stricter. Source: apiextensions-apiserver `pkg/apiserver/validation/ratcheting.go`.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use knarr_value::{Str, Value};
 
@@ -93,9 +94,9 @@ struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    /// Builds an error with the text `{path} in body {said}`.
-    fn error_at(&self, reason: Reason, path: &str, value: impl Into<Value>, said: &str) -> SchemaError {
-        let text = format!("{path} in body {said}");
+    /// Builds an error with the text `{path} in body {message}`.
+    fn error_at(&self, reason: Reason, path: &str, value: impl Into<Value>, message: &str) -> SchemaError {
+        let text = format!("{path} in body {message}");
         let detail = match reason {
             Reason::Required | Reason::TooLong | Reason::TooMany | Reason::NotSupported => String::new(),
             _ => text.clone(),
@@ -107,8 +108,8 @@ impl Validator<'_> {
     }
 
     /// Builds an error for allOf, anyOf, oneOf or not. Kubernetes reports these without a field path.
-    fn combinator_error(&self, path: &str, said: &str) -> SchemaError {
-        let text = format!("{} {said}", quote(path));
+    fn combinator_error(&self, path: &str, message: &str) -> SchemaError {
+        let text = format!("{} {message}", quote(path));
         let place = if self.prefix.is_empty() { "<nil>" } else { self.prefix };
         SchemaError { error: FieldError::invalid(place, "", text.as_str()), text }
     }
@@ -133,9 +134,7 @@ impl Validator<'_> {
     ) -> ValidationResult {
         let mut outcome = self.check_value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
-            outcome.errors.clear();
-            outcome.texts.clear();
-            outcome.text_bytes = 0;
+            outcome = ValidationResult { matches: outcome.matches, ..ValidationResult::default() };
         }
         outcome
     }
@@ -147,7 +146,7 @@ impl Validator<'_> {
         path: &mut String,
         old: Option<OldValue<'_>>,
     ) -> ValidationResult {
-        static NONE: Constraints = Constraints::NONE;
+        static NONE: LazyLock<Constraints> = LazyLock::new(Constraints::default);
         knarr_cel::interrupt::check();
         let checks = node.checks.as_deref().unwrap_or(&NONE);
         let mut out = ValidationResult::default();
@@ -164,7 +163,7 @@ impl Validator<'_> {
             return out;
         }
         self.check_combinators(checks, value, path, old, &mut out);
-        out.matches += 3; // combinations, the enumeration and the whole
+        out.matches += 3; // One each for the combinators, the enum and the value itself.
         match value {
             Value::Str(text) => self.check_string(checks, text, path, &mut out),
             Value::Int(_) | Value::Float(_) => self.check_number(checks, value, path, &mut out),
@@ -174,12 +173,8 @@ impl Validator<'_> {
                     if let Some(inner) = node.items.as_ref().filter(|_| !out.is_full()) {
                         let end = path.len();
                         path.push_str(&format!("[{index}]"));
-                        out.merge(self.check_ratcheted(
-                            inner,
-                            item,
-                            path,
-                            old.and_then(|old| old.descend_to_item(index, old_items.as_ref()?)),
-                        ));
+                        let old = old.and_then(|old| old.descend_to_item(index, old_items.as_ref()?));
+                        out.merge(self.check_ratcheted(inner, item, path, old));
                         path.truncate(end);
                     }
                 }
@@ -216,8 +211,8 @@ impl Validator<'_> {
             Value::Map(_) => ("object", ""),
         };
         let refused = |wanted: &str, found: &str| {
-            let said = format!("must be of type {wanted}: {}", quote(found));
-            Some(self.error_at(Reason::TypeInvalid, path, found, &said))
+            let message = format!("must be of type {wanted}: {}", quote(found));
+            Some(self.error_at(Reason::TypeInvalid, path, found, &message))
         };
         if value.is_null() {
             return if wanted.is_empty() || node.nullable { None } else { refused(wanted, found) };
@@ -228,10 +223,10 @@ impl Validator<'_> {
             _ => wanted.split(',').any(|wanted| wanted == found),
         };
         if let Some(named) = &checks.format {
-            let counted = wanted.contains("integer") || wanted == "number";
+            let is_numeric = wanted.contains("integer") || wanted == "number";
             match value {
                 // Kubernetes reports these mismatches in the format check.
-                Value::Str(_) | Value::List(_) if !counted => return None,
+                Value::Str(_) | Value::List(_) if !is_numeric => return None,
                 Value::Str(_) | Value::List(_) => {}
                 _ if !fits => return refused(&named.name, format),
                 _ => {}
@@ -269,8 +264,8 @@ impl Validator<'_> {
         out.matches += 1;
         if let Some(format) = &checks.format {
             if !format.matches(text) {
-                let said = format!("must be of type {}: {}", format.name, quote(text));
-                out.add(self.error_at(Reason::TypeInvalid, path, text, &said));
+                let message = format!("must be of type {}: {}", format.name, quote(text));
+                out.add(self.error_at(Reason::TypeInvalid, path, text, &message));
             }
             out.matches += 1;
         }
@@ -283,37 +278,28 @@ impl Validator<'_> {
             Value::Int(_) => (bound.trunc(), (bound as i64).to_string()),
             _ => (bound, format_float(bound)),
         };
+        let invalid = |message: String| self.error_at(Reason::Invalid, path, value.clone(), &message);
         if let Some(factor) = checks.multiple_of {
             let (of, text) = bound(factor);
             if of <= 0.0 {
                 let text = format!("factor MultipleOf declared for {path} must be positive: {text}");
-                let mut found = self.error_at(Reason::Invalid, path, Value::Int(of as i64), "");
-                found.error.detail.clone_from(&text);
-                found.text = text;
-                out.add(found);
+                out.add(SchemaError { error: FieldError::invalid(self.field_path(path), of as i64, &text), text });
             } else if !is_integer(if of < 1.0 { 1.0 / of * number } else { number / of }) {
-                out.add(self.error_at(
-                    Reason::Invalid,
-                    path,
-                    value.clone(),
-                    &format!("should be a multiple of {text}"),
-                ));
+                out.add(invalid(format!("should be a multiple of {text}")));
             }
         }
         if let Some((min, text)) = checks.minimum.map(bound) {
             if checks.exclusive_minimum && number <= min {
-                out.add(self.error_at(Reason::Invalid, path, value.clone(), &format!("should be greater than {text}")));
+                out.add(invalid(format!("should be greater than {text}")));
             } else if number < min {
-                let said = format!("should be greater than or equal to {text}");
-                out.add(self.error_at(Reason::Invalid, path, value.clone(), &said));
+                out.add(invalid(format!("should be greater than or equal to {text}")));
             }
         }
         if let Some((max, text)) = checks.maximum.map(bound) {
             if checks.exclusive_maximum && number >= max {
-                out.add(self.error_at(Reason::Invalid, path, value.clone(), &format!("should be less than {text}")));
+                out.add(invalid(format!("should be less than {text}")));
             } else if number > max {
-                let said = format!("should be less than or equal to {text}");
-                out.add(self.error_at(Reason::Invalid, path, value.clone(), &said));
+                out.add(invalid(format!("should be less than or equal to {text}")));
             }
         }
         out.matches += 2;
@@ -367,10 +353,7 @@ impl Validator<'_> {
                 }
                 (None, AdditionalProperties::Allowed(false)) => {
                     let text = format!("{path}.{name} in body is a forbidden property");
-                    let mut found = self.error_at(Reason::Invalid, path, name, "");
-                    found.error.detail.clone_from(&text);
-                    found.text = text;
-                    out.add(found);
+                    out.add(SchemaError { error: FieldError::invalid(self.field_path(path), name, &text), text });
                     continue;
                 }
                 _ => continue,
@@ -460,33 +443,7 @@ impl Validator<'_> {
     }
 }
 
-impl Constraints {
-    /// The empty set of constraints.
-    const NONE: Constraints = Constraints {
-        format: None,
-        maximum: None,
-        exclusive_maximum: false,
-        minimum: None,
-        exclusive_minimum: false,
-        multiple_of: None,
-        max_length: None,
-        min_length: None,
-        pattern: None,
-        max_items: None,
-        min_items: None,
-        max_properties: None,
-        min_properties: None,
-        enumeration: Vec::new(),
-        enumerated_texts: BTreeSet::new(),
-        required: Vec::new(),
-        all_of: Vec::new(),
-        any_of: Vec::new(),
-        one_of: Vec::new(),
-        not: None,
-    };
-}
-
-/// Whether JSON would write a number without a fraction, apart from rounding (swag's IsFloat64AJSONInteger).
+/// Whether a float is a whole number, within a rounding error (swag's IsFloat64AJSONInteger).
 fn is_integer(f: f64) -> bool {
     const MAX: f64 = ((1_u64 << 53) - 1) as f64;
     let off = (f - f.trunc()).abs();

@@ -38,14 +38,11 @@ impl Custom {
 
     /// Prunes and defaults a record with the current schema of the version that it was written in.
     pub fn read_in_written_version(&self, form: &str, fields: Map) -> Map {
-        let then = self.version_of_tag(form);
+        let written_in = self.version_of_tag(form);
         let mut value = Value::Map(fields);
-        prune_to_schema(&mut value, &then.root, &mut Vec::new());
-        prune::apply_defaults(&mut value, &then.root);
-        match value {
-            Value::Map(fields) => fields,
-            _ => Map::new(),
-        }
+        prune_to_schema(&mut value, &written_in.root, &mut Vec::new());
+        prune::apply_defaults(&mut value, &written_in.root);
+        std::mem::take(value.make_map())
     }
 
     /// Prunes an object from the webhook to the schema of `version`.

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use knarr_value::Pattern;
 use knarr_value::time::Timestamp;
 
-use crate::formats::parse_ip_sloppy;
+use crate::formats::{parse_ip_sloppy, validate_cidr};
 
 /// A supported format: its name as the schema has it, and its check.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ const CHECKS: &[Check] = &[
     ("hostname", is_hostname),
     ("ipv4", |text| text.contains('.') && parse_ip_sloppy(text).is_some()),
     ("ipv6", |text| text.contains(':') && text.parse::<std::net::IpAddr>().is_ok()),
-    ("cidr", is_cidr),
+    ("cidr", |text| validate_cidr(text).is_empty()),
     ("mac", is_mac),
     ("uuid", |text| UUID.is_match(text)),
     ("uuid3", |text| UUID3.is_match(text)),
@@ -124,13 +124,6 @@ fn is_email(text: &str) -> bool {
 
 fn is_hostname(text: &str) -> bool {
     HOSTNAME.is_match(text) && text.len() <= 255 && text.split('.').all(|label| label.len() <= 63)
-}
-
-fn is_cidr(text: &str) -> bool {
-    let Some((address, length)) = text.split_once('/') else { return false };
-    let Some(address) = parse_ip_sloppy(address) else { return false };
-    let max = if address.is_ipv4() { 32 } else { 128 };
-    !length.is_empty() && length.bytes().all(|b| b.is_ascii_digit()) && length.parse::<u8>().is_ok_and(|n| n <= max)
 }
 
 /// Accepts 6, 8 or 20 hex bytes, separated by colons or dashes, or in dot-separated groups of four digits.

@@ -240,10 +240,8 @@ impl Search {
 }
 
 fn children(value: &Value) -> Values<'_> {
-    let Some(map) = value.as_map() else { return value.as_list().unwrap_or_default().iter().collect() };
-    let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_unstable_by_key(|(key, _)| key.as_bytes());
-    entries.into_iter().map(|(_, child)| child).collect()
+    let Some(map) = value.as_map() else { return value.items().iter().collect() };
+    map.sorted_entries().into_iter().map(|(_, child)| child).collect()
 }
 
 fn slice(items: &[Value], [start, end, step]: [Option<i64>; 3]) -> Result<Values<'_>, Error<'_>> {

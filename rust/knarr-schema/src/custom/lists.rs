@@ -34,11 +34,8 @@ pub fn validate_unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut
                         let detail = "must be an object for an array of list-type map";
                         errors.push(FieldError::invalid(path.index(index).text(), item.clone(), detail));
                     } else {
-                        report_duplicates(
-                            &items.iter().map(|item| key_of(item, keys)).collect::<Vec<_>>(),
-                            path,
-                            errors,
-                        );
+                        let item_keys: Vec<Value> = items.iter().map(|item| key_of(item, keys)).collect();
+                        report_duplicates(&item_keys, path, errors);
                     }
                 }
             }

@@ -57,8 +57,9 @@ pub struct Version {
 #[derive(Debug)]
 pub struct Custom {
     own: Arc<Version>,
-    /// All versions of the kind, served or not. `stored` is the index of the storage version.
+    /// All versions of the kind, served or not.
     versions: Vec<Arc<Version>>,
+    /// The index of the storage version in `versions`.
     stored: usize,
     /// Whether the declaration marks this version as the storage version.
     is_storage: bool,
@@ -78,7 +79,8 @@ impl Custom {
         doc: &CustomDoc,
         version: &str,
         types: &TypeTable,
-        (status, scale): (bool, Option<[&str; 3]>),
+        status: bool,
+        scale: Option<[&str; 3]>,
     ) -> Result<Self, CompileError> {
         let schema = to_value(&doc.schema);
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
@@ -206,10 +208,7 @@ impl Custom {
             prune_to_schema(&mut value, &self.own.root, &mut Vec::new());
         }
         prune::sort_fields(&mut value);
-        match value {
-            Value::Map(fields) => fields,
-            _ => Map::new(),
-        }
+        std::mem::take(value.make_map())
     }
 
     /// The version that a record was written in.
@@ -292,9 +291,7 @@ impl Custom {
     pub fn warnings(&self, value: &Value, old: Option<&Value>) -> Vec<String> {
         const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
         let before: BTreeSet<&str> = old.into_iter().flat_map(crate::metadata::finalizers).collect();
-        let mut added: Vec<&str> = crate::metadata::finalizers(value).filter(|name| !before.contains(name)).collect();
-        added.sort_unstable();
-        added.dedup();
+        let added: BTreeSet<&str> = crate::metadata::finalizers(value).filter(|name| !before.contains(name)).collect();
         let mut warnings = match (&self.own.rules, old) {
             (Some(rules), Some(old)) => rules.check(value, Some(old)).1.iter().map(FieldError::to_string).collect(),
             _ => Vec::new(),
@@ -322,15 +319,7 @@ fn accessor_error(path: &[Str], found: &Value, wanted: &str) -> String {
 
 /// The type of a decoded value as Go prints it.
 pub fn go_type(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "<nil>",
-        Value::Bool(_) => "bool",
-        Value::Int(_) => "int64",
-        Value::Float(_) => "float64",
-        Value::Str(_) => "string",
-        Value::List(_) => "[]interface {}",
-        Value::Map(_) => "map[string]interface {}",
-    }
+    if value.is_null() { "<nil>" } else { crate::patch::go_type_name(value) }
 }
 
 /// Removes unknown fields and disallowed nulls. The paths of unknown fields are added to `unknown`.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use knarr_value::{Pattern, Str, Value};
+use knarr_value::{Map, Pattern, Str, Value};
 
 use super::formats::Format;
 
@@ -161,7 +161,7 @@ pub(super) fn needs_default(value: Option<&Value>, node: &Node) -> bool {
     value.is_none_or(|value| value.is_null() && !node.nullable)
 }
 
-/// The bytes that setting the defaults would add. It stops counting just above [`DEFAULT_BYTES_MAX`].
+/// Counts the bytes that defaulting would add to a value, up to just above [`DEFAULT_BYTES_MAX`].
 pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
     fn capped_sum(mut parts: impl Iterator<Item = usize>) -> usize {
         let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);
@@ -198,14 +198,9 @@ impl Builder {
         let text = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or("");
         let preserve = flag("x-kubernetes-preserve-unknown-fields");
         let open = open || preserve;
-        let mut properties: Vec<(Str, Node)> = schema
-            .get("properties")
-            .and_then(Value::as_map)
-            .into_iter()
-            .flatten()
-            .map(|(name, inner)| (name.clone(), self.build_node(inner, open)))
-            .collect();
-        properties.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let declared = schema.get("properties").and_then(Value::as_map).map(Map::sorted_entries).unwrap_or_default();
+        let properties =
+            declared.into_iter().map(|(name, inner)| (name.clone(), self.build_node(inner, open))).collect();
         let additional = match schema.get("additionalProperties") {
             None | Some(Value::Null) => AdditionalProperties::Unset,
             Some(Value::Bool(allowed)) => AdditionalProperties::Allowed(*allowed),
@@ -239,13 +234,11 @@ impl Builder {
             additional,
             items: items.map(|items| Box::new(self.build_node(items, open))),
             checks: self.build_checks(schema),
-            default_bytes: 0,
-            has_defaults: false,
-            has_embedded: false,
+            ..Node::default()
         };
-        let fills = node.children().any(|part| part.default.is_some() || part.has_defaults);
-        let embeds = node.children().any(|part| part.embedded || part.has_embedded);
-        (node.has_defaults, node.has_embedded) = (fills, embeds);
+        let has_defaults = node.children().any(|part| part.default.is_some() || part.has_defaults);
+        let has_embedded = node.children().any(|part| part.embedded || part.has_embedded);
+        (node.has_defaults, node.has_embedded) = (has_defaults, has_embedded);
         if let Some(default) = &node.default {
             node.default_bytes = knarr_value::json::to_vec(default).len() + default_growth_bytes(default, &node);
         }

@@ -12,7 +12,9 @@ pub struct OldItems<'a> {
 
 impl<'a> OldItems<'a> {
     pub fn new(old: &'a [Value], keys: &'a [Str]) -> Self {
-        Self { keys, items: old.iter().rev().map(|item| (item_key(item, keys), item)).collect() }
+        let mut items = BTreeMap::new();
+        items.extend(old.iter().rev().map(|item| (item_key(item, keys), item)));
+        Self { keys, items }
     }
 
     /// The first old item with the same keys.

@@ -5,7 +5,7 @@
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Value};
 
-use super::node::{AdditionalProperties, ChildSchema, DEFAULT_BYTES_MAX, Node, default_growth_bytes, needs_default};
+use super::node::{ChildSchema, DEFAULT_BYTES_MAX, Node, default_growth_bytes, needs_default};
 use crate::decode::{DecodeError, decode};
 use crate::error::{FieldError, quote};
 use crate::path::Path;
@@ -15,11 +15,17 @@ pub fn is_resource_field(name: &str) -> bool {
     matches!(name, "apiVersion" | "kind" | "metadata")
 }
 
-/// Removes unknown fields and adds their paths to `unknown`. With `kept`, an enclosing list preserves them instead.
-pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>, unknown: &mut Vec<String>) {
-    let kept = kept || node.is_some_and(|node| node.preserve);
+/// Removes unknown fields and adds their paths to `unknown`. `preserves_unknown` is inherited from a list.
+pub fn prune(
+    value: &mut Value,
+    node: Option<&Node>,
+    preserves_unknown: bool,
+    path: &Path<'_>,
+    unknown: &mut Vec<String>,
+) {
+    let preserves_unknown = preserves_unknown || node.is_some_and(|node| node.preserve);
     match value {
-        Value::Map(_) if kept && node.is_none() => {}
+        Value::Map(_) if preserves_unknown && node.is_none() => {}
         Value::Map(map) => {
             let Some(node) = node else {
                 unknown.extend(map.keys().map(|name| path.child(name)));
@@ -29,7 +35,7 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
             let surplus = |name: &str| {
                 !(node.embedded && is_resource_field(name)) && matches!(node.child(name), ChildSchema::Unknown)
             };
-            if !kept && map.keys().any(|name| surplus(name)) {
+            if !preserves_unknown && map.keys().any(|name| surplus(name)) {
                 map.retain(|name, _| {
                     let gone = surplus(name);
                     if gone {
@@ -50,7 +56,7 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
         Value::List(items) => {
             let below = node.and_then(|node| node.items.as_deref());
             for (index, item) in items.iter_mut().enumerate() {
-                prune(item, below, kept, &path.index(index), unknown);
+                prune(item, below, preserves_unknown, &path.index(index), unknown);
             }
         }
         _ => {}
@@ -108,11 +114,7 @@ fn apply_defaults_unchecked(value: &mut Value, node: &Node) {
                 }
             }
             for (name, inner) in map.iter_mut() {
-                let below = match (node.property(name), &node.additional) {
-                    (Some(below), _) => below,
-                    (None, AdditionalProperties::Schema(below)) => below,
-                    _ => continue,
-                };
+                let ChildSchema::Known(below) = node.child(name) else { continue };
                 if inner.is_null() && !below.nullable {
                     *inner = below.default.clone().unwrap_or_default();
                 }
@@ -222,21 +224,16 @@ pub fn unknown_field_message(path: &str) -> String {
 /// Sorts all fields except those of metadata, as Go sorts map keys, so that equal objects have equal JSON.
 pub fn sort_fields(value: &mut Value) {
     if let Value::Map(map) = value {
-        sort_keys(map);
+        map.sort_keys();
         map.iter_mut().filter(|(name, _)| name.as_str() != "metadata").for_each(|(_, inner)| sort_recursively(inner));
     }
 }
 
-fn sort_keys(map: &mut Map) {
-    if !map.keys().is_sorted() {
-        map.sort_keys();
-    }
-}
-
-fn sort_recursively(value: &mut Value) {
+/// Sorts all maps by key, as Go's JSON encoder does.
+pub(crate) fn sort_recursively(value: &mut Value) {
     match value {
         Value::Map(map) => {
-            sort_keys(map);
+            map.sort_keys();
             map.values_mut().for_each(sort_recursively);
         }
         Value::List(items) => items.iter_mut().for_each(sort_recursively),

@@ -116,11 +116,8 @@ impl Rules {
             return None;
         }
         let inner = |name: &str, decl: &Arc<Decl>| {
-            schema
-                .get(name)
-                .filter(|inner| inner.as_map().is_some())
-                .and_then(|inner| Self::build_node(inner, decl))
-                .map(Box::new)
+            let inner = schema.get(name).filter(|inner| inner.as_map().is_some())?;
+            Self::build_node(inner, decl).map(Box::new)
         };
         let (mut values, mut items) = (None, None);
         match &decl.kind {
@@ -165,14 +162,15 @@ impl Rules {
     /// Returns errors and warnings. A violation is only a warning if that part of `old` is unchanged.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
         let mut run = Evaluation { budget: OBJECT_COST_MAX, ..Evaluation::default() };
-        let same = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
+        let correlation = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
         // An exhausted budget stops the checks and has already added its error.
-        let _ = run.check_tree(self, value, old, same, &Path::ROOT);
+        let _ = run.check_tree(self, value, old, correlation, &Path::ROOT);
         (run.errors, run.warnings)
     }
 }
 
-fn has_rules(schema: &Value) -> bool {
+/// Whether a schema or any of its descendants has CEL rules.
+pub fn has_rules(schema: &Value) -> bool {
     let parts =
         |name: &str| schema.get(name).and_then(Value::as_map).into_iter().flatten().any(|(_, inner)| has_rules(inner));
     schema.get("x-kubernetes-validations").and_then(Value::as_list).is_some_and(|rules| !rules.is_empty())
@@ -261,7 +259,7 @@ impl Evaluation {
         rules: &'a Rules,
         value: &'a Value,
         old: Option<&'a Value>,
-        same: Correlation<'a>,
+        correlation: Correlation<'a>,
         path: &Path<'_>,
     ) -> Result<(), BudgetExhausted> {
         if value.is_null() {
@@ -269,7 +267,7 @@ impl Evaluation {
         }
         let old = old.filter(|old| !old.is_null());
         if !rules.own.is_empty() {
-            self.check_value(rules, value, old, same, path)?;
+            self.check_value(rules, value, old, correlation, path)?;
         }
         match value {
             Value::List(items) => {
@@ -281,8 +279,8 @@ impl Evaluation {
                 let olds = old.and_then(Value::as_list).zip(keys).map(|(olds, keys)| OldItems::new(olds, keys));
                 for (index, item) in items.iter().enumerate() {
                     let old = olds.as_ref().and_then(|olds| olds.find(item));
-                    let same = same.descend(old.map(|old| (item, old, decl)));
-                    self.check_tree(inner, item, old, same, &path.index(index))?;
+                    let correlation = correlation.descend(old.map(|old| (item, old, decl)));
+                    self.check_tree(inner, item, old, correlation, &path.index(index))?;
                 }
             }
             Value::Map(map) => {
@@ -290,12 +288,16 @@ impl Evaluation {
                     let old = old.and_then(|old| old.get(name));
                     let below = old.zip(child_decl(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
                     // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
-                    let typical = same.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
-                    let same = if typical { Correlation { current: None, parent: None } } else { same.descend(below) };
+                    let is_type_meta = correlation.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
+                    let correlation = if is_type_meta {
+                        Correlation { current: None, parent: None }
+                    } else {
+                        correlation.descend(below)
+                    };
                     if let Some(inner) = &rules.values {
-                        self.check_tree(inner, value, old, same, &path.key(name))?;
+                        self.check_tree(inner, value, old, correlation, &path.key(name))?;
                     } else if let Some(inner) = rules.properties.get(name) {
-                        self.check_tree(inner, value, old, same, &path.field(name))?;
+                        self.check_tree(inner, value, old, correlation, &path.field(name))?;
                     }
                 }
             }
@@ -310,7 +312,7 @@ impl Evaluation {
         rules: &'a Rules,
         value: &'a Value,
         old: Option<&'a Value>,
-        same: Correlation<'a>,
+        correlation: Correlation<'a>,
         path: &Path<'_>,
     ) -> Result<(), BudgetExhausted> {
         const OUT_OF_BUDGET: &str =
@@ -353,7 +355,7 @@ impl Evaluation {
             self.budget -= outcome.cost;
             match outcome.value {
                 Ok(Val::Bool(true)) => {}
-                Ok(_) => self.report_violation(rule, given, (&rules.kind, same), path)?,
+                Ok(_) => self.report_violation(rule, given, &rules.kind, correlation, path)?,
                 Err(fault @ EvalError::Limit) => {
                     let name = rule.name();
                     self.errors.push(invalid(format!(
@@ -381,7 +383,8 @@ impl Evaluation {
         &mut self,
         rule: &'a Rule,
         given: Vec<Val<'a>>,
-        (kind, same): (&Str, Correlation<'_>),
+        kind: &Str,
+        correlation: Correlation<'_>,
         path: &Path<'_>,
     ) -> Result<(), BudgetExhausted> {
         let here = error_path(path, rule.texts.path.as_deref());
@@ -400,7 +403,7 @@ impl Evaluation {
             },
             _ => error_for_reason(&rule.texts.reason, &here, kind, default()),
         };
-        if !rule.is_transition() && same.is_unchanged(&mut self.unchanged) {
+        if !rule.is_transition() && correlation.is_unchanged(&mut self.unchanged) {
             self.warning_bytes += error.detail.len();
             self.warnings.extend((self.warning_bytes <= ERROR_BYTES_MAX).then_some(error));
         } else {

@@ -13,7 +13,7 @@ fn types() -> TypeTable {
 }
 
 fn custom(schema: serde_json::Value, version: &str, stored: bool) -> Custom {
-    Custom::build(&CustomDoc { schema, stored, served: true, webhook: None }, version, &types(), (true, None))
+    Custom::build(&CustomDoc { schema, stored, served: true, webhook: None }, version, &types(), true, None)
         .expect("compiles")
 }
 
@@ -91,7 +91,7 @@ fn a_webhook_converts_between_versions() {
     let version = |name: &str, field: &str, stored: bool| {
         let webhook = Some(serde_json::json!({"conversionReviewVersions": ["v1"]}));
         let doc = CustomDoc { schema: schema(field), stored, served: true, webhook };
-        Custom::build(&doc, name, &types(), (false, None)).expect("compiles")
+        Custom::build(&doc, name, &types(), false, None).expect("compiles")
     };
     let (mut one, mut two) = (version("v1", "address", true), version("v2", "host", false));
     Custom::link_versions(&mut [&mut one, &mut two]).expect("one is stored");

@@ -20,20 +20,18 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub fn decode_special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
     match (shape, value) {
         (Shape::Quantity, Value::Str(s)) => Some(decode_quantity(s)),
-        (Shape::Quantity, Value::Int(n)) => Some(decode_quantity(&n.to_string())),
-        (Shape::Quantity, Value::Float(f)) => Some(decode_quantity(&format_number(*f))),
+        (Shape::Quantity, Value::Int(_) | Value::Float(_)) => Some(decode_quantity(&value.to_string())),
         (Shape::Quantity, _) => Some(Err(QUANTITY_ERROR.into())),
         (Shape::Time | Shape::MicroTime, Value::Str(s)) => Some(decode_time(shape, s)),
         (Shape::Time | Shape::MicroTime, other) => {
-            Some(Err(format!("json: cannot unmarshal {} into Go value of type string", super::json_type(other))))
+            Some(Err(format!("json: cannot unmarshal {} into Go value of type string", other.type_name())))
         }
         (Shape::IntOrString, Value::Str(s)) => Some(Ok(Value::Str(s.clone()))),
         (Shape::IntOrString, Value::Int(n)) if i32::try_from(*n).is_ok() => Some(Ok(Value::Int(*n))),
         (Shape::IntOrString, other) => {
             let found = match other {
-                Value::Int(n) => format!("number {n}"),
-                Value::Float(f) => format!("number {}", format_number(*f)),
-                other => super::json_type(other).into(),
+                Value::Int(_) | Value::Float(_) => format!("number {other}"),
+                other => other.type_name().into(),
             };
             Some(Err(format!("json: cannot unmarshal {found} into Go value of type int32")))
         }
@@ -92,13 +90,6 @@ fn decode_bytes(text: &str) -> Result<Value, String> {
     }
 }
 
-/// Approximates how a float was written in the JSON source.
-pub fn format_number(f: f64) -> String {
-    let mut text = Vec::new();
-    knarr_value::json::write(&Value::Float(f), &mut text);
-    String::from_utf8(text).unwrap_or_default()
-}
-
 /// The kind of the Go value into which untyped JSON is decoded.
 pub fn go_kind(value: &Value) -> &'static str {
     match value {
@@ -112,9 +103,8 @@ pub fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-/// The text of apimachinery's unstructured converter for a value that is not `wanted` (the Go type of `shape`). Go
-/// converts between numbers, and integers to strings; the converter has one message for these and another for all
-/// others. Source: apimachinery `pkg/runtime/converter.go`, fromUnstructured.
+/// Builds the error of apimachinery's unstructured converter for a value that lacks the Go type `wanted`. The text
+/// depends on whether Go could convert between the two types. Source: `pkg/runtime/converter.go`, fromUnstructured.
 pub fn converter_error(shape: &Shape, value: &Value, wanted: &str) -> String {
     let found = go_kind(value);
     let kind = match shape {

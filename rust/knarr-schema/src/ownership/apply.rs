@@ -47,21 +47,16 @@ pub fn apply(
         take_ownership(schema, &empty, &old, &before.identity(false), &mut list, now);
         entries::cap_update_managers(&mut list);
     }
-    let errors = walk::schema_errors(types, schema.root_type(), config, false);
+    let errors = walk::schema_errors(types, schema.root_type(), config);
     if !errors.is_empty() {
-        let text = if let [(path, why)] = errors.as_slice() {
-            format_field_error(path, why)
-        } else {
-            let lines: Vec<String> = errors.iter().map(|(p, w)| format!("  {}", format_field_error(p, w))).collect();
-            format!("errors:\n{}", lines.join("\n"))
-        };
+        let text = if let [only] = &errors[..] { only.clone() } else { format!("errors:\n  {}", errors.join("\n  ")) };
         return Err(ApplyError::Internal(format!(
             "failed to create typed patch object ({}): {text}",
             describe_object(config)
         )));
     }
-    let job = Applier { schema, old: &old, config, who: manager.identity(true), now };
-    let (mut merged, list) = match job.run(list.clone(), force) {
+    let applier = Applier { schema, old: &old, config, who: manager.identity(true), now };
+    let (mut merged, list) = match applier.run(list.clone(), force) {
         Err(ApplyFailure::Conflicts(conflicts)) if manager.name == "kubectl" => {
             match allowed_by_last_applied(schema, &old, &manager.api_version) {
                 Some(allowed) => {
@@ -70,7 +65,7 @@ pub fn apply(
                     if rest.iter().any(|(_, set)| !set.is_empty()) {
                         return Err(conflict_error(rest));
                     }
-                    job.run(list, true).map_err(ApplyFailure::into_error)?
+                    applier.run(list, true).map_err(ApplyFailure::into_error)?
                 }
                 None => return Err(conflict_error(conflicts)),
             }
@@ -84,16 +79,8 @@ pub fn apply(
     Ok(merged)
 }
 
-fn format_field_error(path: &str, why: &str) -> String {
-    if path.is_empty() { why.to_owned() } else { format!("{path}: {why}") }
-}
-
 fn describe_object(config: &Value) -> String {
-    let or_unknown = |path: &[&str]| match config.str_at(path) {
-        "" => String::new(),
-        text => text.to_owned(),
-    };
-    let (namespace, name) = (or_unknown(&["metadata", "namespace"]), or_unknown(&["metadata", "name"]));
+    let (namespace, name) = (config.str_at(&["metadata", "namespace"]), config.str_at(&["metadata", "name"]));
     format!("{namespace}/{name}; {}", format_gvk(config.str_at(&["apiVersion"]), config.str_at(&["kind"])))
 }
 
@@ -116,14 +103,14 @@ type ConflictsByManager = Vec<(Identity, Set)>;
 
 enum ApplyFailure {
     Conflicts(ConflictsByManager),
-    Broken(String),
+    InvalidFieldSet(String),
 }
 
 impl ApplyFailure {
     fn into_error(self) -> ApplyError {
         match self {
             ApplyFailure::Conflicts(found) => conflict_error(found),
-            ApplyFailure::Broken(text) => ApplyError::Internal(text),
+            ApplyFailure::InvalidFieldSet(text) => ApplyError::Internal(text),
         }
     }
 }
@@ -137,14 +124,13 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
-    fn run(&self, list: Vec<Value>, force: bool) -> Result<(Value, Vec<Value>), ApplyFailure> {
-        let (types, place) = (self.schema.types, self.schema.root_type());
+    fn run(&self, mut list: Vec<Value>, force: bool) -> Result<(Value, Vec<Value>), ApplyFailure> {
+        let (types, type_ref) = (self.schema.types, self.schema.root_type());
         let own = self.who.api_version.as_str();
-        let mut list = list;
-        let merged = walk::merge(types, place, Some(self.old), Some(self.config)).unwrap_or_default();
-        let reach = self.schema.writable_fields(&self.who.subresource);
-        let set = reach.filter(walk::paths_of(types, place, self.config));
-        let parse = |entry: &Value| entries::parse_field_set(entry).map_err(ApplyFailure::Broken);
+        let merged = walk::merge(types, type_ref, Some(self.old), Some(self.config)).unwrap_or_default();
+        let writable = self.schema.writable_fields(&self.who.subresource);
+        let set = writable.filter(walk::paths_of(types, type_ref, self.config));
+        let parse = |entry: &Value| entries::parse_field_set(entry).map_err(ApplyFailure::InvalidFieldSet);
         let mut last = None;
         let mut sets: Vec<(Identity, Set)> = Vec::with_capacity(list.len() + 1);
         for entry in &list {
@@ -157,7 +143,8 @@ impl Applier<'_> {
         }
         let merged = match last {
             Some((version, last)) if !last.is_empty() => {
-                let mut owned = BTreeMap::from([(own, set.clone())]);
+                let mut owned = BTreeMap::new();
+                owned.insert(own, set.clone());
                 for (who, theirs) in &sets {
                     // Versions that are not served are read as the request's version.
                     let version =
@@ -165,7 +152,7 @@ impl Applier<'_> {
                     let together = owned.remove(version).unwrap_or_default().union(theirs);
                     owned.insert(version, together);
                 }
-                self.prune(merged, (&version, &last), &owned)
+                self.prune(merged, &version, &last, &owned)
             }
             _ => merged,
         };
@@ -218,7 +205,7 @@ impl Applier<'_> {
 
     /// Removes fields that the last apply set, that this one omits, and that nobody else owns. `owned` has one set per
     /// API version.
-    fn prune(&self, merged: Value, (version, last): (&str, &Set), owned: &BTreeMap<&str, Set>) -> Value {
+    fn prune(&self, merged: Value, version: &str, last: &Set, owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
         let version = self.schema.other_version(own, version).map_or(own, |_| version);
         let before = self.convert(own, version, merged.clone());
@@ -240,28 +227,28 @@ impl Applier<'_> {
     /// Convert an object from version `from` to version `to`.
     fn convert(&self, from: &str, to: &str, object: Value) -> TypedObject<'_> {
         let schema = self.schema.other_version(&self.who.api_version, to).map_or(self.schema, |(schema, _)| schema);
-        TypedObject { types: schema.types, place: schema.root_type(), object: self.schema.convert(object, from, to) }
+        TypedObject { types: schema.types, type_ref: schema.root_type(), object: self.schema.convert(object, from, to) }
     }
 }
 
 /// An object and its schema.
 struct TypedObject<'a> {
     types: &'a TypeTable,
-    place: TypeRef<'a>,
+    type_ref: TypeRef<'a>,
     object: Value,
 }
 
 impl TypedObject<'_> {
     fn with_named_fields(&self, set: &Set) -> Set {
-        walk::with_named_fields(self.types, self.place, set)
+        walk::with_named_fields(self.types, self.type_ref, set)
     }
 
     fn paths(&self) -> Set {
-        self.with_named_fields(&walk::paths_of(self.types, self.place, &self.object))
+        self.with_named_fields(&walk::paths_of(self.types, self.type_ref, &self.object))
     }
 
     fn without(&self, gone: &Set) -> Value {
-        walk::remove(self.types, self.place, &self.object, gone).unwrap_or_default()
+        walk::remove(self.types, self.type_ref, &self.object, gone).unwrap_or_default()
     }
 }
 
@@ -290,16 +277,15 @@ fn conflict_error(conflicts: ConflictsByManager) -> ApplyError {
 /// The fields that kubectl's client-side apply wrote and that the object still has. This apply may take those paths
 /// from the old manager without force.
 fn allowed_by_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
-    let (types, place) = (schema.types, schema.root_type());
+    let (types, type_ref) = (schema.types, schema.root_type());
     let text = live.path(&["metadata", "annotations", LAST_APPLIED])?.as_str()?;
     let last = json::parse(text.as_bytes()).ok()?.value;
-    let fits =
-        last.str_at(&["apiVersion"]) == api_version && walk::schema_errors(types, place, &last, false).is_empty();
+    let fits = last.str_at(&["apiVersion"]) == api_version && walk::schema_errors(types, type_ref, &last).is_empty();
     if !fits {
         return None;
     }
-    let diff = walk::compare(types, place, &last, live);
-    Some(walk::paths_of(types, place, &last).difference(&diff.taken).difference(&diff.removed))
+    let diff = walk::compare(types, type_ref, &last, live);
+    Some(walk::paths_of(types, type_ref, &last).difference(&diff.taken).difference(&diff.removed))
 }
 
 /// Keep the annotation of client-side apply up to date, so that a user can switch back to it.
@@ -310,7 +296,7 @@ fn sync_last_applied(merged: &mut Value, config: &Value) {
     }
     let mut config = config.clone();
     config.remove_path(path);
-    sort_keys(&mut config);
+    crate::custom::prune::sort_recursively(&mut config);
     let mut bytes = json::to_vec(&config);
     bytes.push(b'\n');
     let Some(annotations) = merged.path_mut(&path[..2]).and_then(Value::as_map_mut) else { return };
@@ -318,17 +304,5 @@ fn sync_last_applied(merged: &mut Value, config: &Value) {
     let size: usize = annotations.iter().map(|(k, v)| k.len() + v.as_str().map_or(0, str::len)).sum();
     if size > ANNOTATIONS_BYTES_MAX {
         annotations.remove(LAST_APPLIED);
-    }
-}
-
-/// Sorts all maps by key, recursively, as Go's JSON encoder does.
-fn sort_keys(value: &mut Value) {
-    match value {
-        Value::Map(map) => {
-            map.sort_keys();
-            map.values_mut().for_each(sort_keys);
-        }
-        Value::List(items) => items.iter_mut().for_each(sort_keys),
-        _ => {}
     }
 }

@@ -45,7 +45,7 @@ impl Identity {
             && (self.apply || text("apiVersion") == self.api_version)
     }
 
-    /// Kubernetes sorts managers by this text in some places: the JSON of the identifying fields.
+    /// Returns the identifying fields as JSON, which is the key that Kubernetes sorts managers by.
     pub fn sort_key(&self) -> String {
         let mut out = format!("{{\"manager\":\"{}\",\"operation\":\"{}\"", self.manager, self.operation());
         if !self.apply {
@@ -92,10 +92,8 @@ impl Identity {
     }
 }
 
-static NO_FIELDS: Value = Value::Null;
-
 pub(super) fn fields(entry: &Value) -> &Value {
-    entry.get("fieldsV1").unwrap_or(&NO_FIELDS)
+    entry.get("fieldsV1").unwrap_or(&Value::Null)
 }
 
 pub(super) fn parse_field_set(entry: &Value) -> Result<Set, String> {
@@ -110,10 +108,7 @@ pub(super) fn set_fields(entry: &mut Value, set: &Set) {
 
 pub(super) fn set_time(entry: &mut Value, now: WallTime) {
     if entry.get("time").is_some() {
-        if let Some(map) = entry.as_map_mut() {
-            map.insert("time", now.rfc3339());
-        }
-        return;
+        return entry.set_path(&["time"], now.rfc3339());
     }
     let fields = entry.get("fieldsV1").cloned().unwrap_or_default();
     *entry = Identity::of(entry).new_entry(Some(now), fields);
@@ -122,7 +117,7 @@ pub(super) fn set_time(entry: &mut Value, now: WallTime) {
 /// Validates entries from a client and brings them into canonical form. Errors are those of DecodeManagedFields.
 pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
     let identities: Vec<Identity> = list.iter().map(Identity::of).collect();
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     let mut out: Vec<Value> = Vec::with_capacity(list.len());
     for (i, entry) in list.iter().enumerate() {
         let text = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
@@ -143,8 +138,8 @@ pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
             parse_field_set(entry).map_err(|e| format!("error decoding versioned set: error decoding set: {e}"))?;
         let mut entry = entry.clone();
         set_fields(&mut entry, &set);
-        let place = *places.entry(identities[i].key()).or_insert(out.len());
-        match out.get_mut(place) {
+        let position = *positions.entry(identities[i].key()).or_insert(out.len());
+        match out.get_mut(position) {
             Some(slot) => *slot = entry,
             None => out.push(entry),
         }
@@ -187,37 +182,38 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
     oldest.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
     let mut slots: Vec<Option<Value>> = std::mem::take(list).into_iter().map(Some).collect();
     let identities: Vec<Identity> = slots.iter().flatten().map(Identity::of).collect();
-    let mut places = BTreeMap::new();
-    for (place, who) in identities.iter().enumerate() {
-        places.entry(who.key()).or_insert(place);
+    let mut positions = BTreeMap::new();
+    for (position, identity) in identities.iter().enumerate() {
+        positions.entry(identity.key()).or_insert(position);
     }
-    let mut take = |who: &Identity| places.get(&who.key()).and_then(|place: &usize| slots[*place].take());
+    let mut take =
+        |identity: &Identity| positions.get(&identity.key()).and_then(|position: &usize| slots[*position].take());
     let mut first_of: BTreeMap<&str, &Identity> = BTreeMap::new();
     let mut buckets: BTreeMap<&str, Bucket> = BTreeMap::new();
-    for (_, _, who) in &oldest {
+    for (_, _, identity) in &oldest {
         if length <= UPDATE_MANAGERS_MAX {
             break;
         }
-        let version = who.api_version.as_str();
+        let version = identity.api_version.as_str();
         let Some(first) = first_of.get(version) else {
-            first_of.insert(version, who);
+            first_of.insert(version, identity);
             continue;
         };
         let bucket = buckets.entry(version).or_insert_with(|| {
-            let who = Identity {
+            let identity = Identity {
                 manager: ANCIENT_MANAGER.into(),
                 apply: false,
                 api_version: version.into(),
                 subresource: Str::default(),
             };
-            let older = take(&who).or_else(|| take(first));
+            let older = take(&identity).or_else(|| take(first));
             Bucket {
                 set: older.as_ref().map(parse_field_set).and_then(Result::ok).unwrap_or_default(),
-                who,
+                identity,
                 time: None,
             }
         });
-        let Some(this) = take(who) else { continue };
+        let Some(this) = take(identity) else { continue };
         bucket.set = std::mem::take(&mut bucket.set).union(&parse_field_set(&this).unwrap_or_default());
         bucket.time = this.get("time").cloned();
         length -= 1;
@@ -228,20 +224,17 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
 
 /// The oldest updates of one version, merged.
 struct Bucket {
-    who: Identity,
+    identity: Identity,
     set: Set,
     time: Option<Value>,
 }
 
 impl Bucket {
     fn into_entry(self) -> Value {
-        let mut entry = self.who.new_entry(None, self.set.to_value());
+        let mut entry = self.identity.new_entry(None, self.set.to_value());
         if let (Some(map), Some(when)) = (entry.as_map_mut(), self.time) {
-            let fields = map.remove("fieldsV1").unwrap_or_default();
-            let kind = map.remove("fieldsType").unwrap_or_default();
-            map.insert("time", when);
-            map.insert("fieldsType", kind);
-            map.insert("fieldsV1", fields);
+            // The time goes after manager, operation and apiVersion.
+            map.insert_at(3, "time", when);
         }
         entry
     }

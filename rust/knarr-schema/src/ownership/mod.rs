@@ -22,8 +22,6 @@ mod tests;
 mod versions;
 mod walk;
 
-use std::fmt;
-
 use knarr_base::WallTime;
 use knarr_value::{Str, Value};
 
@@ -65,27 +63,18 @@ pub struct Conflict {
 }
 
 /// Why an apply was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// 409, reason Conflict, with causes of type FieldManagerConflict.
+    #[error("{message}")]
     Conflicts { message: String, causes: Vec<Conflict> },
     /// 400 BadRequest.
+    #[error("{0}")]
     BadRequest(String),
     /// 500 with this message: errors that Kubernetes does not classify, such as a field that is not in the schema.
+    #[error("{0}")]
     Internal(String),
 }
-
-impl fmt::Display for ApplyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ApplyError::Conflicts { message, .. } | ApplyError::BadRequest(message) | ApplyError::Internal(message) => {
-                f.write_str(message)
-            }
-        }
-    }
-}
-
-impl std::error::Error for ApplyError {}
 
 /// Limits the bytes of conflicts or invalid fields that an error lists. Each repeats its path, which may be as long as
 /// the request.
@@ -97,15 +86,14 @@ const MANAGED_FIELDS: &[&str] = &["metadata", "managedFields"];
 ///
 /// `new` and `live` are decoded and have defaults. Entries in `new` are used if they are well formed and this is not a
 /// subresource. An empty list, or one empty entry, removes all owners. Never fails, like in Kubernetes.
-pub fn update(schema: Schema<'_>, live: Option<&Value>, new: Value, manager: &Manager, now: WallTime) -> Value {
-    let mut new = new;
+pub fn update(schema: Schema<'_>, live: Option<&Value>, mut new: Value, manager: &Manager, now: WallTime) -> Value {
     let given = new.remove_path(MANAGED_FIELDS);
-    let known = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
+    let stored = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
     // A new object is compared with Go's zero object, which already contains structs. Therefore nobody owns `spec`
     // itself.
     let empty = if live.is_none() { schema.zero_object() } else { Value::Null };
     let old = live.unwrap_or(&empty);
-    let mut list = starting_entries(given, known, !manager.subresource.is_empty());
+    let mut list = starting_entries(given, stored, !manager.subresource.is_empty());
     // Tracking starts at creation. An object without owners is not tracked until somebody applies it.
     let creating = old.str_at(&["metadata", "uid"]).is_empty();
     if !list.is_empty() || creating {
@@ -119,15 +107,22 @@ pub fn update(schema: Schema<'_>, live: Option<&Value>, new: Value, manager: &Ma
 
 /// Make the writer the owner of all differences between `old` and `new`, and remove them from the others. Entries
 /// without fields are removed.
-fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, list: &mut Vec<Value>, now: WallTime) {
-    let mut changes = Changes::new(schema, &who.api_version, &who.subresource, old, new);
+fn take_ownership(
+    schema: Schema<'_>,
+    old: &Value,
+    new: &Value,
+    writer: &Identity,
+    list: &mut Vec<Value>,
+    now: WallTime,
+) {
+    let mut changes = Changes::new(schema, &writer.api_version, &writer.subresource, old, new);
     let alone = list.is_empty();
     let mut taken_set = if alone { std::mem::take(&mut changes.own.taken) } else { changes.own.taken.clone() };
     taken_set.subtract(&reset::SERVER_MANAGED_FIELDS);
     list.retain_mut(|entry| {
         let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
         let raw = entries::fields(entry);
-        let own = who.matches(entry);
+        let own = writer.matches(entry);
         if own && taken_set.is_subset_of(raw) && !removed.intersects(raw) {
             return true;
         }
@@ -144,15 +139,15 @@ fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, 
         return;
     }
     // Scale entries get no timestamp, because Kubernetes loses it when converting through the Scale object.
-    let time = (who.subresource != "scale").then_some(now);
-    match (list.iter_mut().find(|e| who.matches(e)), time) {
+    let time = (writer.subresource != "scale").then_some(now);
+    match (list.iter_mut().find(|e| writer.matches(e)), time) {
         (Some(entry), Some(now)) => entries::set_time(entry, now),
         (Some(_), None) => {}
-        (None, time) => list.push(who.new_entry(time, taken_set.to_value())),
+        (None, time) => list.push(writer.new_entry(time, taken_set.to_value())),
     }
 }
 
-/// [`walk::compare`] for two objects without their managedFields.
+/// Compares two objects, ignoring their managedFields.
 fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Difference {
     let mut diff = walk::compare(schema.types, schema.root_type(), old, new);
     if old.path(MANAGED_FIELDS) != new.path(MANAGED_FIELDS) {
@@ -164,13 +159,13 @@ fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Differ
     diff
 }
 
-fn starting_entries(given: Option<Value>, known: Option<&[Value]>, is_subresource: bool) -> Vec<Value> {
-    let from_live = || known.map(<[Value]>::to_vec).unwrap_or_default();
+fn starting_entries(given: Option<Value>, stored: Option<&[Value]>, is_subresource: bool) -> Vec<Value> {
+    let from_live = || stored.map(<[Value]>::to_vec).unwrap_or_default();
     let Some(Value::List(given)) = given else { return from_live() };
     if is_subresource {
         return from_live();
     }
-    if Some(given.as_slice()) == known {
+    if Some(given.as_slice()) == stored {
         return given;
     }
     if entries::is_reset(&given) {

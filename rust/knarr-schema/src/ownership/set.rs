@@ -79,11 +79,11 @@ impl Element {
             Element::Key(fields) => {
                 let map: Map = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
                 out.push_str("k:");
-                out.push_str(&to_json_string(&Value::Map(map)));
+                out.push_str(&Value::Map(map).to_string());
             }
             Element::Value(value) => {
                 out.push_str("v:");
-                out.push_str(&to_json_string(value));
+                out.push_str(&value.to_string());
             }
             Element::Index(i) => {
                 out.push_str("i:");
@@ -103,10 +103,9 @@ impl Element {
             "f:" => Element::field(rest),
             "v:" => Element::Value(value(rest)?),
             "k:" => match value(rest)? {
-                Value::Map(map) => {
-                    let mut fields: Vec<(Str, Value)> = map.into_iter().collect();
-                    fields.sort_by(|a, b| a.0.cmp(&b.0));
-                    Element::Key(fields)
+                Value::Map(mut map) => {
+                    map.sort_keys();
+                    Element::Key(map.into_iter().collect())
                 }
                 _ => return Err(format!("key is not an object: {rest}")),
             },
@@ -129,16 +128,8 @@ impl Element {
     }
 }
 
-fn to_json_string(value: &Value) -> String {
-    String::from_utf8_lossy(&json::to_vec(value)).into_owned()
-}
-
 fn format_value(value: &Value) -> String {
-    match value {
-        Value::Str(s) => crate::error::quote(s),
-        Value::Null => "null".into(),
-        other => to_json_string(other),
-    }
+    value.as_str().map_or_else(|| value.to_string(), crate::error::quote)
 }
 
 fn compare_keys(a: &[(Str, Value)], b: &[(Str, Value)]) -> Ordering {
@@ -173,7 +164,7 @@ fn compare_values(a: &Value, b: &Value) -> Ordering {
             let by = x.iter().zip(y).map(|(x, y)| compare_values(x, y)).find(|o| *o != Ordering::Equal);
             by.unwrap_or_else(|| x.len().cmp(&y.len()))
         }
-        (Value::Map(_), Value::Map(_)) => to_json_string(a).cmp(&to_json_string(b)),
+        (Value::Map(_), Value::Map(_)) => a.to_string().cmp(&b.to_string()),
         _ => rank(a).cmp(&rank(b)),
     }
 }
@@ -227,13 +218,13 @@ impl Set {
         }
     }
 
-    fn map_nodes(&self, keep: impl Fn(&Element, &Node) -> Node) -> Set {
+    fn map_nodes(&self, keep: &dyn Fn(&Element, &Node) -> Node) -> Set {
         let nodes = self.0.iter().map(|(e, n)| (e.clone(), keep(e, n)));
         Set(nodes.filter(|(_, n)| n.member || !n.below.0.is_empty()).collect())
     }
 
     pub fn intersection(&self, other: &Set) -> Set {
-        self.map_nodes(|e, n| match other.get(e) {
+        self.map_nodes(&|e, n| match other.get(e) {
             Some(o) => Node { member: n.member && o.member, below: n.below.intersection(&o.below) },
             None => Node::default(),
         })
@@ -280,7 +271,7 @@ impl Set {
 
     /// Keeps only members of `other` and what is below them.
     pub fn restrict_to(&self, other: &Set) -> Set {
-        self.map_nodes(|e, n| match other.get(e) {
+        self.map_nodes(&|e, n| match other.get(e) {
             Some(o) if o.member => n.clone(),
             Some(o) => Node { member: false, below: n.below.restrict_to(&o.below) },
             None => Node::default(),

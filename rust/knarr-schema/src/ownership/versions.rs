@@ -127,14 +127,14 @@ impl<'a> Changes<'a> {
     pub fn in_version(&mut self, version: &str) -> &Change {
         let Some((schema, versions)) = self.schema.other_version(self.version, version) else { return &self.own };
         self.others.entry(version.into()).or_insert_with(|| {
-            let there = |object: &Value| versions.convert(object, self.version, version);
-            compute_change(schema, self.subresource, &there(self.old), &there(self.new))
+            let convert_to_version = |object: &Value| versions.convert(object, self.version, version);
+            compute_change(schema, self.subresource, &convert_to_version(self.old), &convert_to_version(self.new))
         })
     }
 }
 
 fn compute_change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> Change {
-    let reach = schema.writable_fields(subresource);
+    let writable = schema.writable_fields(subresource);
     let diff = compare_objects(schema, old, new);
-    Change { removed: reach.filter(diff.removed), taken: reach.filter(diff.taken) }
+    Change { removed: writable.filter(diff.removed), taken: writable.filter(diff.taken) }
 }

@@ -11,23 +11,23 @@ use super::set::{Element, Set};
 use super::shape::{Atom, Fields, Relation, Scalar, TypeRef, entry_type, item_element};
 
 /// All paths in `value`: leaves, list items, map entries and empty structs.
-pub(super) fn paths_of(types: &TypeTable, place: TypeRef<'_>, value: &Value) -> Set {
+pub(super) fn paths_of(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Set {
     let mut set = Set::default();
-    collect_paths(types, place, value, &mut Vec::new(), &mut set);
+    collect_paths(types, type_ref, value, &mut Vec::new(), &mut set);
     set
 }
 
-fn collect_paths(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
-    match place.resolve(types, Some(value)) {
+fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
+    match type_ref.resolve(types, Some(value)) {
         Atom::Scalar(_) | Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => {
             set.insert(path)
         }
         Atom::List { relation, element } => {
-            let items = value.as_list().unwrap_or_default();
-            for (pe, places) in item_positions(types, relation, element, items) {
+            let items = value.items();
+            for (pe, positions) in item_positions(types, relation, element, items) {
                 path.push(pe);
                 // If an item occurs twice, only the item as a whole is owned.
-                if let [only] = places[..] {
+                if let [only] = positions[..] {
                     collect_paths(types, element, &items[only], path, set);
                 }
                 set.insert(path);
@@ -37,9 +37,9 @@ fn collect_paths(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mu
         Atom::Map { fields, values, .. } => {
             let Some(map) = value.as_map() else { return };
             for (key, value) in map {
-                let Some(place) = entry_type(fields, values, key) else { continue };
+                let Some(type_ref) = entry_type(fields, values, key) else { continue };
                 path.push(Element::Field(key.clone()));
-                collect_paths(types, place, value, path, set);
+                collect_paths(types, type_ref, value, path, set);
                 if !fields.contains(key) || value.is_null() || value.as_map().is_some_and(Map::is_empty) {
                     set.insert(path);
                 }
@@ -56,13 +56,13 @@ fn item_positions(
     element: TypeRef<'_>,
     items: &[Value],
 ) -> BTreeMap<Element, Vec<usize>> {
-    let mut places: BTreeMap<Element, Vec<usize>> = BTreeMap::new();
+    let mut positions: BTreeMap<Element, Vec<usize>> = BTreeMap::new();
     for (i, value) in items.iter().enumerate() {
         if let Ok(pe) = item_element(types, relation, element, value) {
-            places.entry(pe).or_default().push(i);
+            positions.entry(pe).or_default().push(i);
         }
     }
-    places
+    positions
 }
 
 /// The differences between two values. Each path is in at most one set.
@@ -73,11 +73,11 @@ pub(super) struct Difference {
     pub taken: Set,
 }
 
-/// Compares two values at one place. Equal parts are skipped after a simple comparison, so the cost depends on the
+/// Compares two values of one type. Equal parts are skipped after a simple comparison, so the cost depends on the
 /// changed part.
-pub(super) fn compare(types: &TypeTable, place: TypeRef<'_>, old: &Value, new: &Value) -> Difference {
+pub(super) fn compare(types: &TypeTable, type_ref: TypeRef<'_>, old: &Value, new: &Value) -> Difference {
     let mut walk = Comparison { types, path: Vec::with_capacity(8), out: Difference::default() };
-    walk.visit(place, Some(old), Some(new));
+    walk.visit(type_ref, Some(old), Some(new));
     walk.out
 }
 
@@ -88,7 +88,7 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn visit(&mut self, place: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
+    fn visit(&mut self, type_ref: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
         if let (Some(old), Some(new)) = (old, new)
             && old == new
         {
@@ -96,14 +96,14 @@ impl<'a> Comparison<'a> {
         }
         let leaf = match (old, new) {
             (Some(a), Some(b))
-                if place.is_deduced() && container_kind(a) != container_kind(b) && !a.is_null() && !b.is_null() =>
+                if type_ref.is_deduced() && container_kind(a) != container_kind(b) && !a.is_null() && !b.is_null() =>
             {
-                let first = self.compare_atom(place, a, Some(a), Some(b));
-                let second = self.compare_atom(place, b, Some(a), Some(b));
+                let first = self.compare_atom(type_ref, a, Some(a), Some(b));
+                let second = self.compare_atom(type_ref, b, Some(a), Some(b));
                 first && second
             }
-            (_, Some(b)) if !b.is_null() || old.is_none() => self.compare_atom(place, b, old, new),
-            (Some(a), _) => self.compare_atom(place, a, old, new),
+            (_, Some(b)) if !b.is_null() || old.is_none() => self.compare_atom(type_ref, b, old, new),
+            (Some(a), _) => self.compare_atom(type_ref, a, old, new),
             _ => return,
         };
         if !leaf {
@@ -115,19 +115,21 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Compares `old` and `new` as the type of `by`. Returns true if the value was recorded as a leaf.
-    fn compare_atom(&mut self, place: TypeRef<'a>, by: &Value, old: Option<&Value>, new: Option<&Value>) -> bool {
+    /// Compares `old` and `new` as the type of `sample`. Returns true if the value was recorded as a leaf.
+    fn compare_atom(
+        &mut self,
+        type_ref: TypeRef<'a>,
+        sample: &Value,
+        old: Option<&Value>,
+        new: Option<&Value>,
+    ) -> bool {
         let empty_list = |v: Option<&Value>| v.and_then(Value::as_list).is_none_or(<[Value]>::is_empty);
         let empty_map = |v: Option<&Value>| v.and_then(Value::as_map).is_none_or(Map::is_empty);
         // Two empty lists or maps are one leaf, so that empty and null remain different.
         let (empty_lists, empty_maps) = (empty_list(old) && empty_list(new), empty_map(old) && empty_map(new));
-        match place.resolve(self.types, Some(by)) {
+        match type_ref.resolve(self.types, Some(sample)) {
             Atom::List { relation: relation @ (Relation::Set | Relation::Keys(_)), element } if !empty_lists => {
-                let lists = (
-                    old.and_then(Value::as_list).unwrap_or_default(),
-                    new.and_then(Value::as_list).unwrap_or_default(),
-                );
-                self.compare_lists(relation, element, lists.0, lists.1);
+                self.compare_lists(relation, element, old.map_or(&[], Value::items), new.map_or(&[], Value::items));
                 false
             }
             Atom::Map { atomic: false, fields, values } if !empty_maps => {
@@ -165,9 +167,9 @@ impl<'a> Comparison<'a> {
         if old == new {
             return;
         }
-        let Some(place) = entry_type(fields, values, key) else { return };
+        let Some(type_ref) = entry_type(fields, values, key) else { return };
         self.path.push(Element::Field(key.clone()));
-        self.visit(place, old, new);
+        self.visit(type_ref, old, new);
         self.path.pop();
     }
 
@@ -187,15 +189,11 @@ impl<'a> Comparison<'a> {
                     }
                 }
                 (true, false) => {
-                    if first_right.is_some() {
-                        self.visit(element, None, first_right);
-                    }
+                    self.visit(element, None, first_right);
                     self.out.removed.insert(&self.path);
                 }
                 (false, true) => {
-                    if first_left.is_some() {
-                        self.visit(element, first_left, None);
-                    }
+                    self.visit(element, first_left, None);
                     self.out.taken.insert(&self.path);
                 }
             }
@@ -214,15 +212,20 @@ fn container_kind(value: &Value) -> u8 {
 
 /// Merges `new` into `old`. Leaves of `new` win, granular maps and associative lists are merged. List items have the
 /// order of `new`, with the items that only `old` has in between. `None`: nothing remains.
-pub(super) fn merge(types: &TypeTable, place: TypeRef<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
-    let by = match (old, new) {
+pub(super) fn merge(
+    types: &TypeTable,
+    type_ref: TypeRef<'_>,
+    old: Option<&Value>,
+    new: Option<&Value>,
+) -> Option<Value> {
+    let sample = match (old, new) {
         (None, None) => return None,
         (_, Some(b)) if !b.is_null() => b,
         (Some(a), _) => a,
         (None, Some(b)) => b,
     };
     let leaf = || new.or(old).cloned();
-    match place.resolve(types, Some(by)) {
+    match type_ref.resolve(types, Some(sample)) {
         Atom::List { relation, element } if !matches!(relation, Relation::Atomic) => {
             let (l, r) =
                 (old.and_then(Value::as_list).unwrap_or_default(), new.and_then(Value::as_list).unwrap_or_default());
@@ -237,7 +240,7 @@ pub(super) fn merge(types: &TypeTable, place: TypeRef<'_>, old: Option<&Value>, 
             let mut out = Map::with_capacity(l.len() + r.len());
             for key in l.keys().chain(r.keys().filter(|k| !l.contains_key(k))) {
                 let merged = match entry_type(fields, values, key) {
-                    Some(place) => merge(types, place, l.get(key), r.get(key)),
+                    Some(type_ref) => merge(types, type_ref, l.get(key), r.get(key)),
                     None => r.get(key).or(l.get(key)).cloned(),
                 };
                 if let Some(value) = merged {
@@ -268,7 +271,7 @@ fn merge_lists(
         Some([only]) => Some(&old[*only]),
         _ => None,
     };
-    let in_new = |pe: &Element| right_places.get(pe).and_then(|places| places.first()).map(|i| &new[*i]);
+    let in_new = |pe: &Element| right_places.get(pe).and_then(|positions| positions.first()).map(|i| &new[*i]);
     let mut shared = rights.iter().filter(|pe| left_places.contains_key(pe));
     let mut next_shared = shared.next();
     let mut done: BTreeSet<&Element> = BTreeSet::new();
@@ -314,13 +317,13 @@ fn merge_lists(
 }
 
 /// Returns `value` without the paths in `gone`, or None if nothing remains.
-pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
-    match place.resolve(types, Some(value)) {
+pub(super) fn remove(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
+    match type_ref.resolve(types, Some(value)) {
         Atom::Scalar(_) => Some(value.clone()),
         Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => None,
         Atom::List { relation, element } => {
             let mut out = Vec::new();
-            for child in value.as_list().unwrap_or_default() {
+            for child in value.items() {
                 let Ok(pe) = item_element(types, relation, element, child) else {
                     out.push(child.clone());
                     continue;
@@ -339,9 +342,9 @@ pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone:
                 match gone.get(&Element::Field(key.clone())) {
                     Some(node) if node.member => {}
                     Some(node) if !node.below.is_empty() => {
-                        let place = entry_type(fields, values, key).unwrap_or(TypeRef::Deduced);
-                        let left = remove(types, place, child, &node.below);
-                        out.insert(key.clone(), left.unwrap_or_else(|| empty_value(place, child)));
+                        let type_ref = entry_type(fields, values, key).unwrap_or(TypeRef::Deduced);
+                        let left = remove(types, type_ref, child, &node.below);
+                        out.insert(key.clone(), left.unwrap_or_else(|| empty_value(type_ref, child)));
                     }
                     _ => {
                         out.insert(key.clone(), child.clone());
@@ -355,8 +358,8 @@ pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone:
 
 /// The value of a field whose contents were all removed. Kubernetes leaves null, which built-in kinds decode as unset.
 /// Validation would reject that null in a custom object, so it gets an empty value instead.
-fn empty_value(place: TypeRef<'_>, value: &Value) -> Value {
-    match (place, value) {
+fn empty_value(type_ref: TypeRef<'_>, value: &Value) -> Value {
+    match (type_ref, value) {
         (TypeRef::Node(..) | TypeRef::Deduced, Value::Map(_)) => Value::Map(Map::default()),
         (TypeRef::Node(..) | TypeRef::Deduced, Value::List(_)) => Value::List(Vec::new()),
         _ => Value::Null,
@@ -364,8 +367,8 @@ fn empty_value(place: TypeRef<'_>, value: &Value) -> Value {
 }
 
 /// Adds each declared field with members below it to the set, so that removing the last one also removes the field.
-pub(super) fn with_named_fields(types: &TypeTable, place: TypeRef<'_>, set: &Set) -> Set {
-    let atom = place.resolve(types, None);
+pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &Set) -> Set {
+    let atom = type_ref.resolve(types, None);
     let nodes = set.0.iter().map(|(pe, node)| {
         let mut node = node.clone();
         if !node.below.0.is_empty() {
@@ -385,21 +388,16 @@ pub(super) fn with_named_fields(types: &TypeTable, place: TypeRef<'_>, set: &Set
 }
 
 /// Checks whether `value` fits the schema; returns the errors of an applied configuration.
-pub(super) fn schema_errors(
-    types: &TypeTable,
-    place: TypeRef<'_>,
-    value: &Value,
-    duplicates: bool,
-) -> Vec<(String, String)> {
+pub(super) fn schema_errors(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Vec<String> {
     let mut errors = Errors::default();
-    validate(types, place, value, duplicates, &mut Vec::new(), &mut errors);
+    validate(types, type_ref, value, &mut Vec::new(), &mut errors);
     errors.found
 }
 
-/// Validation errors as (path, message) pairs, up to [`LISTED_BYTES_MAX`].
+/// Validation errors of the form `path: message`, up to [`LISTED_BYTES_MAX`].
 #[derive(Default)]
 struct Errors {
-    found: Vec<(String, String)>,
+    found: Vec<String>,
     bytes: usize,
 }
 
@@ -408,74 +406,64 @@ impl Errors {
         if self.bytes < LISTED_BYTES_MAX {
             let path = path.concat();
             self.bytes += path.len() + message.len();
-            self.found.push((path, message));
+            self.found.push(if path.is_empty() { message } else { format!("{path}: {message}") });
         }
     }
 }
 
-fn validate(
-    types: &TypeTable,
-    place: TypeRef<'_>,
-    value: &Value,
-    duplicates: bool,
-    path: &mut Vec<String>,
-    errors: &mut Errors,
-) {
+fn validate(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<String>, errors: &mut Errors) {
     if value.is_null() {
         return;
     }
-    let mut say = |text: String| errors.add(path, text);
+    let mut report = |text: String| errors.add(path, text);
     let go = crate::patch::format_go_value;
-    match place.resolve(types, Some(value)) {
+    match type_ref.resolve(types, Some(value)) {
         Atom::Scalar(scalar) => {
             let number = matches!(value, Value::Int(_) | Value::Float(_));
             match scalar {
                 Scalar::Number if !number => {
-                    say(format!("expected numeric (int or float), got {}", crate::patch::go_type_name(value)));
+                    report(format!("expected numeric (int or float), got {}", crate::patch::go_type_name(value)));
                 }
                 Scalar::Text if value.as_str().is_none() => {
-                    say(format!(
+                    report(format!(
                         "expected string, got &value.valueUnstructured{{Value:{}}}",
                         crate::patch::format_go_syntax(value)
                     ));
                 }
                 Scalar::Boolean if value.as_bool().is_none() => {
-                    say(format!("expected boolean, got &{{{}}}", go(value)))
+                    report(format!("expected boolean, got &{{{}}}", go(value)))
                 }
                 Scalar::Untyped if matches!(value, Value::List(_) | Value::Map(_)) => {
-                    say(format!("expected any scalar, got &{{{}}}", go(value)));
+                    report(format!("expected any scalar, got &{{{}}}", go(value)));
                 }
                 _ => {}
             }
         }
         Atom::List { relation, element } => {
-            let Some(items) = value.as_list() else { return say(format!("expected list, got &{{{}}}", go(value))) };
+            let Some(items) = value.as_list() else { return report(format!("expected list, got &{{{}}}", go(value))) };
             let mut seen: BTreeSet<Element> = BTreeSet::new();
             for (i, child) in items.iter().enumerate() {
                 let pe = match relation {
                     Relation::Atomic => Element::Index(i as i64),
                     _ => match item_element(types, relation, element, child) {
                         Ok(pe) => pe,
-                        Err(why) => {
-                            errors.add(path, format!("element {i}: {why}"));
-                            return;
-                        }
+                        Err(why) => return errors.add(path, format!("element {i}: {why}")),
                     },
                 };
                 path.push(pe.describe());
-                if !duplicates && !matches!(relation, Relation::Atomic) && !seen.insert(pe) {
+                if !matches!(relation, Relation::Atomic) && !seen.insert(pe) {
                     errors.add(&path[..path.len() - 1], format!("duplicate entries for key {}", path[path.len() - 1]));
                 }
-                validate(types, element, child, duplicates, path, errors);
+                validate(types, element, child, path, errors);
                 path.pop();
             }
         }
         Atom::Map { fields, values, .. } => {
-            let Some(map) = value.as_map() else { return say(format!("expected map, got &{{{}}}", go(value))) };
+            let Some(map) = value.as_map() else { return report(format!("expected map, got &{{{}}}", go(value))) };
             for (key, child) in map {
                 path.push(format!(".{key}"));
                 match entry_type(fields, values, key) {
-                    Some(place) => validate(types, place, child, duplicates, path, errors),
+                    Some(type_ref) => validate(types, type_ref, child, path, errors),
                     None => {
                         errors.add(path, "field not declared in schema".into());
                         path.pop();

@@ -37,8 +37,7 @@ pub(crate) fn format_go_syntax(value: &Value) -> String {
             format!("[]interface {{}}{{{}}}", items.iter().map(format_go_syntax).collect::<Vec<_>>().join(", "))
         }
         Value::Map(map) => {
-            let mut entries: Vec<_> = map.iter().collect();
-            entries.sort_by(|a, b| a.0.cmp(b.0));
+            let entries = map.sorted_entries();
             let entry = |(key, value): (&knarr_value::Str, &Value)| {
                 format!("{}:{}", crate::error::quote(key), format_go_syntax(value))
             };
@@ -53,7 +52,6 @@ pub(super) fn format_go_list(items: &[Value]) -> String {
 }
 
 pub(super) fn format_go_map(map: &Map) -> String {
-    let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_by(|a, b| a.0.cmp(b.0));
+    let entries = map.sorted_entries();
     format!("map[{}]", entries.iter().map(|(k, v)| format!("{k}:{}", format_go_value(v))).collect::<Vec<_>>().join(" "))
 }

@@ -6,7 +6,7 @@ use knarr_value::{Value, json};
 
 use super::{JSON_PATCH_COPY_BYTES_MAX, JSON_PATCH_OPERATIONS_MAX, PatchError};
 
-/// The error of one operation: the library's texts, joined like in `github.com/pkg/errors`.
+/// The error of one operation, with the text of evanphx/json-patch.
 type OperationError = String;
 
 const MISSING: &str = "missing value";
@@ -17,9 +17,8 @@ const INVALID_INDEX: &str = "invalid index referenced";
 ///
 /// Errors: `BadRequest` for an invalid patch, `TooLarge` above [`JSON_PATCH_OPERATIONS_MAX`], `Unprocessable` if an
 /// operation does not apply. Source: evanphx/json-patch v4.12 `patch.go`.
-pub fn json_patch(doc: Value, patch: &Value) -> Result<Value, PatchError> {
-    let ops = json_patch_ops(patch)?;
-    let mut doc = doc;
+pub fn json_patch(mut doc: Value, patch: &Value) -> Result<Value, PatchError> {
+    let ops = parse_operations(patch)?;
     let mut copied = 0usize;
     for op in ops {
         knarr_cel::interrupt::check();
@@ -29,11 +28,11 @@ pub fn json_patch(doc: Value, patch: &Value) -> Result<Value, PatchError> {
 }
 
 /// The operations of a patch; checks their form and number, but does not apply them.
-pub fn json_patch_ops(patch: &Value) -> Result<&[Value], PatchError> {
+fn parse_operations(patch: &Value) -> Result<&[Value], PatchError> {
     let bad = |v: &Value, into: &str| {
         PatchError::BadRequest(format!(
             "error decoding patch: json: cannot unmarshal {} into Go value of type {into}",
-            go_kind(v)
+            v.type_name()
         ))
     };
     let ops = match patch {
@@ -54,7 +53,7 @@ pub fn json_patch_ops(patch: &Value) -> Result<&[Value], PatchError> {
                 Some(other) => {
                     return Err(PatchError::BadRequest(format!(
                         "error decoding patch: json: cannot unmarshal {} into Go struct field jsonPatchOp.{field} of type string",
-                        go_kind(other)
+                        other.type_name()
                     )));
                 }
             }
@@ -67,17 +66,6 @@ pub fn json_patch_ops(patch: &Value) -> Result<&[Value], PatchError> {
         )));
     }
     Ok(ops)
-}
-
-fn go_kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Int(_) | Value::Float(_) => "number",
-        Value::Str(_) => "string",
-        Value::List(_) => "array",
-        Value::Map(_) => "object",
-    }
 }
 
 fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), OperationError> {
@@ -181,9 +169,7 @@ fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<()
 /// Returns the parent container of `path` and the unescaped last segment, or None if an ancestor is missing or is not a
 /// container.
 fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
-    let mut parts = path.split('/');
-    parts.next();
-    let mut parts: Vec<&str> = parts.collect();
+    let mut parts: Vec<&str> = path.split('/').skip(1).collect();
     let last = parts.pop()?;
     let mut at = doc;
     for part in parts {
@@ -200,28 +186,12 @@ fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, Str
     matches!(at, Value::Map(_) | Value::List(_)).then(|| (at, unescape_pointer(last)))
 }
 
-/// `~1` is `/` and `~0` is `~`. They are replaced in one pass from the left, so that `~01` becomes `~1`.
+/// Unescapes a segment of a JSON pointer. `~0` is replaced last, so that `~01` becomes `~1`.
 fn unescape_pointer(part: &str) -> String {
-    if !part.contains('~') {
-        return part.to_owned();
-    }
-    let mut out = String::with_capacity(part.len());
-    let mut rest = part;
-    while let Some(at) = rest.find('~') {
-        out.push_str(&rest[..at]);
-        let (plain, skip) = match rest.as_bytes().get(at + 1) {
-            Some(b'1') => ('/', 2),
-            Some(b'0') => ('~', 2),
-            _ => ('~', 1),
-        };
-        out.push(plain);
-        rest = &rest[at + skip..];
-    }
-    out.push_str(rest);
-    out
+    if part.contains('~') { part.replace("~1", "/").replace("~0", "~") } else { part.to_owned() }
 }
 
-fn atoi(key: &str) -> Result<i64, OperationError> {
+fn parse_index(key: &str) -> Result<i64, OperationError> {
     let digits = key.strip_prefix(['-', '+']).unwrap_or(key);
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(format!("strconv.Atoi: parsing {}: invalid syntax", crate::error::quote(key)));
@@ -235,7 +205,7 @@ fn invalid_index(index: i64) -> OperationError {
 
 /// Parses `key` as an index into a list of `len` items. Negative indexes count from the end.
 fn existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
-    let index = atoi(key)?;
+    let index = parse_index(key)?;
     let len = len as i64;
     if index >= len || index < -len {
         return Err(invalid_index(index));
@@ -250,7 +220,7 @@ fn get_child<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, Oper
     }
 }
 
-/// Operations must not nest a document deeper than the parser allows, because recursive functions rely on this limit.
+/// Fails if the value would nest deeper than the parser allows. Recursive functions rely on that limit.
 fn check_depth(path: &str, value: &Value) -> Result<(), OperationError> {
     let levels = json::DEPTH_MAX.saturating_sub(path.matches('/').count());
     if value.nests_within(levels) { Ok(()) } else { Err(knarr_value::Error::TooDeep.to_string()) }
@@ -278,7 +248,7 @@ fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), OperationEr
     match parent {
         Value::List(items) if key == "-" => items.push(value),
         Value::List(items) => {
-            let index = atoi(key).map_err(|e| format!("value was not a proper array index: '{key}': {e}"))?;
+            let index = parse_index(key).map_err(|e| format!("value was not a proper array index: '{key}': {e}"))?;
             let size = items.len() as i64 + 1;
             if index >= size || index < -size {
                 return Err(invalid_index(index));

@@ -29,24 +29,19 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
     Value::Map(doc)
 }
 
-/// Removes the keys that the patch sets to null. One pass does it, because each single removal moves all later entries.
+/// Removes the keys that the patch sets to null in one pass. Removing them one by one would take quadratic time.
 pub(super) fn remove_nulled(doc: &mut Map, patch: &Map) {
     if patch.values().any(Value::is_null) {
         doc.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
     }
 }
 
-/// [`merge_patch`] for a request: the patch of an object must be an object.
-///
-/// Errors: `BadRequest` with the text of Go's decoder.
+/// Applies a request's merge patch. Fails with `BadRequest` and Go's text if the patch is not an object.
 pub fn merge_patch_checked(doc: Value, patch: Value) -> Result<Value, PatchError> {
     let kind = match &patch {
         Value::Map(_) => return Ok(merge_patch(doc, patch)),
         Value::Null => return Err(PatchError::BadRequest("Invalid JSON Patch".into())),
-        Value::Bool(_) => "bool",
-        Value::Int(_) | Value::Float(_) => "number",
-        Value::Str(_) => "string",
-        Value::List(_) => "array",
+        other => other.type_name(),
     };
     Err(PatchError::BadRequest(format!(
         "error decoding patch: json: cannot unmarshal {kind} into Go value of type map[string]interface {{}}"

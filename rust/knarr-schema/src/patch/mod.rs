@@ -16,11 +16,10 @@ mod strategic;
 mod tests;
 
 use std::borrow::Cow;
-use std::fmt;
 
 pub use go_format::format_go_value;
 pub(crate) use go_format::{format_go_syntax, go_type_name};
-pub use json::{json_patch, json_patch_ops};
+pub use json::json_patch;
 pub use merge::{merge_patch, merge_patch_checked};
 pub use strategic::strategic;
 
@@ -31,7 +30,8 @@ pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
 pub const JSON_PATCH_COPY_BYTES_MAX: usize = 3 << 20;
 
 /// Why a patch was refused, with one variant for each kind of Status.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.detail())]
 pub enum PatchError {
     /// 400 BadRequest with this message: the patch itself is malformed.
     BadRequest(String),
@@ -84,11 +84,3 @@ impl PatchError {
         }
     }
 }
-
-impl fmt::Display for PatchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.detail())
-    }
-}
-
-impl std::error::Error for PatchError {}

@@ -40,12 +40,7 @@ pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> Pat
         Value::Map(map) => map,
         Value::Null => Map::default(),
         other => {
-            let kind = match other {
-                Value::List(_) => "array",
-                Value::Str(_) => "string",
-                Value::Bool(_) => "bool",
-                _ => "number",
-            };
+            let kind = other.type_name();
             return Err(PatchError::BadRequest(format!(
                 "json: cannot unmarshal {kind} into Go value of type map[string]interface {{}}"
             )));
@@ -132,16 +127,11 @@ fn has_replace_strategy(field: Option<&Field>) -> bool {
     field.is_some_and(|f| f.patch == knarr_value::types::PatchStrategy::Replace)
 }
 
-fn has_merge_strategy(field: Option<&Field>) -> bool {
-    field.is_some_and(|f| f.patch.merges())
-}
-
 fn merge_key(field: Option<&Field>) -> Option<&str> {
     field.and_then(|f| f.merge_key.as_deref())
 }
 
-fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult<Map> {
-    let mut patch = patch;
+fn merge_map(schema: SchemaCursor<'_>, mut original: Map, mut patch: Map) -> PatchResult<Map> {
     match patch.get(DIRECTIVE) {
         None => {}
         Some(Value::Str(s)) if s == "replace" => {
@@ -151,7 +141,6 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
         Some(Value::Str(s)) if s == "delete" => return Ok(Map::default()),
         Some(other) => return bad_patch_type(other, &patch),
     }
-    let mut original = original;
     retain_keys(&mut original, &mut patch)?;
     set_element_order(schema, &mut original, &mut patch)?;
     remove_nulled(&mut original, &patch);
@@ -168,7 +157,7 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
             set_or_remove(&mut original, key, None, &mut removed);
             continue;
         }
-        let same_type = original.get(&key).is_some_and(|have| go_type_name(have) == go_type_name(&change));
+        let same_type = original.get(&key).is_some_and(|current| go_type_name(current) == go_type_name(&change));
         if !same_type {
             if !deletes {
                 let mut change = change;
@@ -184,15 +173,15 @@ fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult
                 *slot = Value::Map(if has_replace_strategy(field) {
                     change
                 } else {
-                    let Value::Map(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
-                    merge_map(schema.at_shape(shape), have, change)?
+                    let Value::Map(current) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
+                    merge_map(schema.at_shape(shape), current, change)?
                 });
             }
             Value::List(change) => {
                 let (element, field) = schema.list_element(&key)?;
                 let slot = original.entry(&key);
-                let Value::List(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
-                *slot = Value::List(merge_list_by(element, field, have, change, deletes)?);
+                let Value::List(current) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
+                *slot = Value::List(merge_list(element, field, current, change, deletes)?);
             }
             other => set_or_remove(&mut original, key, Some(other), &mut removed),
         }
@@ -258,7 +247,7 @@ fn retain_keys(original: &mut Map, patch: &mut Map) -> PatchResult<()> {
     Ok(())
 }
 
-/// Merges each list that has a `$setElementOrder` and sorts it; both are removed from the patch.
+/// Merges and sorts each list that has a `$setElementOrder`. Removes the list and the directive from the patch.
 fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut Map) -> PatchResult<()> {
     let directives: Vec<_> = patch.keys().filter(|k| k.starts_with(SET_ORDER)).cloned().collect();
     for directive in directives {
@@ -269,24 +258,24 @@ fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut M
         let Some(key) = directive[SET_ORDER.len()..].strip_prefix('/') else {
             return Err(PatchError::BadRequest(BAD_ORDER_LIST.into()));
         };
-        let have = original.get(key).cloned();
+        let current = original.get(key).cloned();
         let change = patch.get(key).cloned();
         let as_list = |v: Option<Value>| match v {
             None => Ok(None),
             Some(Value::List(items)) => Ok(Some(items)),
             Some(other) => not_a_list_error(&other),
         };
-        let (have, change) = (as_list(have)?, as_list(change)?);
+        let (current, change) = (as_list(current)?, as_list(change)?);
         let (element, field) = schema.list_element(key)?;
         let by = merge_key(field);
         check_order(change.as_deref().unwrap_or_default(), &order, by)?;
-        let merged = match (&have, &change) {
+        let merged = match (&current, &change) {
             (None, None) => continue,
-            (Some(have), None) => have.clone(),
+            (Some(current), None) => current.clone(),
             (None, Some(change)) => change.iter().cloned().filter_map(remove_directives).collect(),
-            (Some(have), Some(change)) => merge_list_by(element, field, have.clone(), change.clone(), false)?,
+            (Some(current), Some(change)) => merge_list(element, field, current.clone(), change.clone(), false)?,
         };
-        let server_order = have.unwrap_or_default();
+        let server_order = current.unwrap_or_default();
         element_kind(&[&server_order, change.as_deref().unwrap_or_default()])?;
         let (in_patch, server_only) = partition_by_presence(merged, &order, by)?;
         let both = restore_order(in_patch, server_only, &order, &server_order, by)?;
@@ -336,27 +325,16 @@ fn merge_key_value<'v>(item: &'v Value, by: &str) -> PatchResult<&'v Value> {
     }
 }
 
-fn merge_list_by(
-    schema: SchemaCursor<'_>,
-    field: Option<&Field>,
-    have: Vec<Value>,
-    change: Vec<Value>,
-    deletes: bool,
-) -> PatchResult<Vec<Value>> {
-    if has_merge_strategy(field) || deletes {
-        merge_list(schema, merge_key(field), have, change, deletes)
-    } else {
-        Ok(change)
-    }
-}
-
 fn merge_list(
     schema: SchemaCursor<'_>,
-    by: Option<&str>,
+    field: Option<&Field>,
     original: Vec<Value>,
     patch: Vec<Value>,
     deletes: bool,
 ) -> PatchResult<Vec<Value>> {
+    if !deletes && !field.is_some_and(|f| f.patch.merges()) {
+        return Ok(patch);
+    }
     if original.is_empty() && patch.is_empty() {
         return Ok(original);
     }
@@ -371,15 +349,15 @@ fn merge_list(
         let (in_patch, server_only) = partition_by_presence(both.cloned().collect(), &patch, None)?;
         return restore_order(in_patch, server_only, &patch, &original, None);
     }
-    let Some(by) = by else {
+    let Some(by) = merge_key(field) else {
         return internal_error(format!("cannot merge lists without merge key for {}", schema.kind_name()));
     };
     let (original, patch) = apply_list_directives(original, patch, by)?;
     let mut merged = original.clone();
-    let mut places = ItemIndex::of(&merged, Some(by));
+    let mut positions = ItemIndex::of(&merged, Some(by));
     let mut merges: BTreeMap<usize, usize> = BTreeMap::new();
     for item in patch.iter() {
-        let found = places.find(merge_key_value(item, by)?)?;
+        let found = positions.find(merge_key_value(item, by)?)?;
         match (found, item) {
             (Some(at), Value::Map(change)) => {
                 let count = merges.entry(at).or_default();
@@ -388,11 +366,11 @@ fn merge_list(
                     let message = format!("the patch has more than {MERGES_PER_ITEM_MAX} items with the same {by}");
                     return Err(PatchError::Unprocessable(message));
                 }
-                let Value::Map(have) = merged[at].take() else { return internal_error(LIST_OF_LISTS) };
-                merged[at] = Value::Map(merge_map(schema, have, change.clone())?);
+                let Value::Map(current) = merged[at].take() else { return internal_error(LIST_OF_LISTS) };
+                merged[at] = Value::Map(merge_map(schema, current, change.clone())?);
             }
             _ => {
-                places.add(merged.len(), item, Some(by));
+                positions.add(merged.len(), item, Some(by));
                 merged.push(item.clone());
             }
         }
@@ -404,11 +382,11 @@ fn merge_list(
 /// Applies the `$patch` directives in a list: `delete` removes an item, and `replace` replaces the whole list.
 fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> PatchResult<(Vec<Value>, Vec<Value>)> {
     let mut gone = BTreeSet::new();
-    let (mut plain, mut replace) = (Vec::with_capacity(patch.len()), false);
+    let (mut ordinary_items, mut replace) = (Vec::with_capacity(patch.len()), false);
     for item in patch {
         let Value::Map(map) = &item else { return internal_error(LIST_OF_LISTS) };
         match map.get(DIRECTIVE) {
-            None => plain.push(item),
+            None => ordinary_items.push(item),
             Some(Value::Str(s)) if s == "delete" => {
                 gone.insert(lookup_key(Some(merge_key_value(&item, by)?)));
             }
@@ -420,7 +398,7 @@ fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> P
         }
     }
     let kept = original.into_iter().filter(|item| gone.is_empty() || !gone.contains(&lookup_key(item.get(by))));
-    Ok(if replace { (plain, Vec::new()) } else { (kept.collect(), plain) })
+    Ok(if replace { (ordinary_items, Vec::new()) } else { (kept.collect(), ordinary_items) })
 }
 
 /// Encodes a value as a lookup key. Equal values get equal keys, and an absent value gets the empty key.
@@ -448,11 +426,11 @@ struct ItemIndex {
 
 impl ItemIndex {
     fn of(items: &[Value], by: Option<&str>) -> ItemIndex {
-        let mut places = ItemIndex::default();
+        let mut positions = ItemIndex::default();
         for (at, item) in items.iter().enumerate() {
-            places.add(at, item, by);
+            positions.add(at, item, by);
         }
-        places
+        positions
     }
 
     fn add(&mut self, at: usize, item: &Value, by: Option<&str>) {
@@ -484,12 +462,12 @@ fn partition_by_presence(
     listed: &[Value],
     by: Option<&str>,
 ) -> PatchResult<(Vec<Value>, Vec<Value>)> {
-    let places = ItemIndex::of(listed, by);
+    let positions = ItemIndex::of(listed, by);
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for item in items {
         let found = match by {
-            None => places.first_index_of(&item, None).is_some(),
-            Some(by) => places.find(merge_key_value(&item, by)?)?.is_some(),
+            None => positions.first_index_of(&item, None).is_some(),
+            Some(by) => positions.find(merge_key_value(&item, by)?)?.is_some(),
         };
         if found { inside.push(item) } else { outside.push(item) }
     }

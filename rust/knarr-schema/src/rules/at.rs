@@ -76,7 +76,6 @@ impl At {
         struct Doc {
             path: String,
             rules: Vec<Json>,
-            #[serde(default)]
             report: Option<Str>,
         }
         let doc: Doc = super::parse_node_args(at, doc)?;
@@ -110,21 +109,21 @@ fn descend(steps: &[Step], then: &[Node], scope: &Scope<'_>, errors: &mut Vec<Fi
             descend(rest, then, &Scope { value: scope.get(key), old, path: &path, ..*scope }, errors);
         }
         Step::Each => {
-            for (index, value) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
+            for (index, value) in scope.value.items().iter().enumerate() {
                 let path = scope.path.index(index);
                 let old = scope.old.and_then(|old| old.as_list()?.get(index));
                 descend(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
             }
         }
         Step::Values => {
-            for (key, value) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
+            for (key, value) in scope.value.entries() {
                 let path = scope.path.key(key);
                 let old = scope.old.and_then(|old| old.get(key));
                 descend(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
             }
         }
         Step::Keys => {
-            for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
+            for (key, _) in scope.value.entries() {
                 let value = Value::Str(Str::from(&key[..]));
                 let path = scope.path.key(key);
                 descend(rest, then, &Scope { value: &value, old: None, path: &path, ..*scope }, errors);

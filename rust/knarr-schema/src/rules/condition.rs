@@ -86,7 +86,7 @@ impl Condition {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
         let bad = |what: &str| CompileError::new(at, format!("condition {doc}: {what}"));
         let map = doc.as_object().ok_or_else(|| bad("is no object"))?;
-        let place = || {
+        let target = || {
             let text = map.get("at").and_then(Json::as_str).unwrap_or(".");
             ValueRef::parse(at, text)
         };
@@ -110,29 +110,29 @@ impl Condition {
             "any" => Condition::Any(many(value)?),
             "not" => Condition::Not(Box::new(Condition::build(at, value)?)),
             "set" => {
-                let set = Condition::Set(place()?, map.get("pointer").and_then(Json::as_bool).unwrap_or(false));
+                let set = Condition::Set(target()?, map.get("pointer").and_then(Json::as_bool).unwrap_or(false));
                 if value.as_bool() == Some(false) { Condition::Not(Box::new(set)) } else { set }
             }
-            "is" => Condition::In(place()?, vec![to_value(value)]),
-            "in" => Condition::In(place()?, values(value)?),
+            "is" => Condition::In(target()?, vec![to_value(value)]),
+            "in" => Condition::In(target()?, values(value)?),
             "count" => {
                 let min = map.get("min").map_or(Ok(1), number)?;
                 let max = map.get("max").map_or(Ok(usize::MAX), number)?;
                 Condition::Count(texts(value)?, min, max)
             }
-            "entries" => Condition::Entries(place()?, number(value)?),
-            "less" => Condition::Less(place()?, value.as_i64().ok_or_else(|| bad("needs a number"))?),
-            "same" => Condition::Same(place()?, ValueRef::parse(at, &text(value)?)?),
-            "over" => Condition::Greater(place()?, ValueRef::parse(at, &text(value)?)?),
-            "prefix" => Condition::Prefix(place()?, text(value)?),
-            "suffix" => Condition::Suffix(place()?, text(value)?),
-            "contains" => Condition::Contains(place()?, text(value)?),
+            "entries" => Condition::Entries(target()?, number(value)?),
+            "less" => Condition::Less(target()?, value.as_i64().ok_or_else(|| bad("needs a number"))?),
+            "same" => Condition::Same(target()?, ValueRef::parse(at, &text(value)?)?),
+            "over" => Condition::Greater(target()?, ValueRef::parse(at, &text(value)?)?),
+            "prefix" => Condition::Prefix(target()?, text(value)?),
+            "suffix" => Condition::Suffix(target()?, text(value)?),
+            "contains" => Condition::Contains(target()?, text(value)?),
             "some" => {
                 let field = map.get("field").map(text).ok_or_else(|| bad("needs a field"))??;
-                Condition::Some(place()?, field, values(value)?)
+                Condition::Some(target()?, field, values(value)?)
             }
             "update" => Condition::Update,
-            "object" => Condition::Object(place()?),
+            "object" => Condition::Object(target()?),
             other => return Err(bad(&format!("nothing is called {other}"))),
         })
     }
@@ -142,32 +142,29 @@ impl Condition {
             Condition::All(all) => all.iter().all(|c| c.holds(scope)),
             Condition::Any(any) => any.iter().any(|c| c.holds(scope)),
             Condition::Not(not) => !not.holds(scope),
-            Condition::Set(place, false) => !is_unset(place.find(scope)),
-            Condition::Set(place, true) => !place.find(scope).is_null(),
-            Condition::In(place, values) => values.contains(place.find(scope)),
+            Condition::Set(target, false) => !is_unset(target.find(scope)),
+            Condition::Set(target, true) => !target.find(scope).is_null(),
+            Condition::In(target, values) => values.contains(target.find(scope)),
             Condition::Count(fields, min, max) => {
                 let n = fields.iter().filter(|f| !scope.get(f).is_null()).count();
                 (*min..=*max).contains(&n)
             }
-            Condition::Entries(place, n) => match place.find(scope) {
+            Condition::Entries(target, n) => match target.find(scope) {
                 Value::List(l) => l.len() >= *n,
                 Value::Map(m) => m.len() >= *n,
                 _ => *n == 0,
             },
-            Condition::Less(place, n) => place.find(scope).as_i64().unwrap_or(0) < *n,
+            Condition::Less(target, n) => target.find(scope).as_i64().unwrap_or(0) < *n,
             Condition::Same(a, b) => semantic_eq(a.find(scope), b.find(scope)),
             Condition::Greater(a, b) => a.find(scope).as_i64().unwrap_or(0) > b.find(scope).as_i64().unwrap_or(0),
-            Condition::Prefix(place, text) => place.find(scope).as_str().unwrap_or("").starts_with(text.as_str()),
-            Condition::Suffix(place, text) => place.find(scope).as_str().unwrap_or("").ends_with(text.as_str()),
-            Condition::Contains(place, text) => place.find(scope).as_str().unwrap_or("").contains(text.as_str()),
-            Condition::Some(place, field, values) => place
-                .find(scope)
-                .as_list()
-                .unwrap_or(&[])
-                .iter()
-                .any(|item| values.contains(item.get(field).unwrap_or(&NULL))),
+            Condition::Prefix(target, text) => target.find(scope).as_str().unwrap_or("").starts_with(text.as_str()),
+            Condition::Suffix(target, text) => target.find(scope).as_str().unwrap_or("").ends_with(text.as_str()),
+            Condition::Contains(target, text) => target.find(scope).as_str().unwrap_or("").contains(text.as_str()),
+            Condition::Some(target, field, values) => {
+                target.find(scope).items().iter().any(|item| values.contains(item.get(field).unwrap_or(&NULL)))
+            }
             Condition::Update => scope.old.is_some(),
-            Condition::Object(place) => place.find(scope).as_map().is_some(),
+            Condition::Object(target) => target.find(scope).as_map().is_some(),
         }
     }
 }

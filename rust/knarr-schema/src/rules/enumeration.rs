@@ -17,7 +17,6 @@ pub struct Enumeration {
     #[serde(default)]
     required: bool,
     /// If set, report an Invalid error with this detail instead of listing the supported values.
-    #[serde(default)]
     invalid: Option<MessageTemplate>,
 }
 

@@ -35,11 +35,8 @@ impl Fail {
             reason: String,
             #[serde(default)]
             detail: MessageTemplate,
-            #[serde(default)]
             report: Option<Str>,
-            #[serde(default)]
             value: Option<Json>,
-            #[serde(default)]
             value_at: Option<String>,
             #[serde(default)]
             if_set: bool,
@@ -65,10 +62,7 @@ impl Fail {
         if self.if_set && is_unset(scope.value) {
             return;
         }
-        let path = match &self.report {
-            Some(child) => scope.path.child(child),
-            None => scope.path.text(),
-        };
+        let path = scope.path.child_or_self(self.report.as_deref());
         let value = match &self.shown {
             ValueDisplay::Here => scope.value.clone(),
             ValueDisplay::At(place) => place.find(scope).clone(),

@@ -28,7 +28,6 @@ impl FormatNode {
             format: String,
             #[serde(default)]
             empty: bool,
-            #[serde(default)]
             report: Option<Str>,
             #[serde(default)]
             prefix: bool,
@@ -51,10 +50,7 @@ impl FormatNode {
             false => (self.format)(text),
         };
         for message in messages {
-            let path = match &self.at {
-                Some(child) => scope.path.child(child),
-                None => scope.path.text(),
-            };
+            let path = scope.path.child_or_self(self.at.as_deref());
             errors.push(FieldError::invalid(path, Value::Str(Str::from(text)), format!("{}{message}", self.before)));
         }
     }

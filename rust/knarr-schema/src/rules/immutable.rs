@@ -37,7 +37,7 @@ impl Immutable {
     }
 }
 
-/// The error shows a removed value as the zero value of its type, as in Go for fields that are not pointers.
+/// Returns the value to show in the error. A removed string is shown as "", as in Go.
 fn display_value(value: &Value, old: &Value) -> Value {
     match (value, old) {
         (Value::Null, Value::Str(_)) => Value::from(""),

@@ -11,7 +11,6 @@ use serde::Deserialize;
 pub struct Length {
     max: usize,
     /// If set, report an Invalid error with this detail instead of TooLong or TooMany.
-    #[serde(default)]
     invalid: Option<MessageTemplate>,
 }
 

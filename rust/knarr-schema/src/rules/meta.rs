@@ -3,12 +3,13 @@
 
 use super::immutable::semantic_eq;
 use super::{NULL, Scope, selector};
-use crate::error::{CompileError, FieldError, quote};
+use crate::error::{CompileError, FieldError, check_format, quote};
 use crate::formats::{self, Format};
 use crate::path::Path;
 use knarr_value::Value;
 use serde::Deserialize;
 use serde_json::Value as Json;
+use std::collections::BTreeSet;
 
 /// The maximum total size of all annotations' keys and values, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -77,7 +78,7 @@ impl Meta {
                 validate_update(scope, errors);
                 if *finalizers == Finalizers::Standard {
                     validate_standard_finalizers(
-                        scope.get("finalizers").as_list().unwrap_or(&[]),
+                        scope.get("finalizers").items(),
                         &scope.path.field("finalizers"),
                         errors,
                     );
@@ -102,24 +103,20 @@ fn validate_create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: 
     if name.is_empty() {
         errors.push(FieldError::required(scope.path.child("name"), "name or generateName is required"));
     } else {
-        for message in format(name) {
-            errors.push(FieldError::invalid(scope.path.child("name"), name, message));
-        }
+        check_format(format, name, &scope.path.field("name"), errors);
     }
     let namespace = scope.text("namespace");
     if namespaced && namespace.is_empty() {
         errors.push(FieldError::required(scope.path.child("namespace"), ""));
     } else if namespaced {
-        for message in formats::validate_dns1123_label(namespace) {
-            errors.push(FieldError::invalid(scope.path.child("namespace"), namespace, message));
-        }
+        check_format(formats::validate_dns1123_label, namespace, &scope.path.field("namespace"), errors);
     } else if !namespace.is_empty() {
         errors.push(FieldError::forbidden(scope.path.child("namespace"), "not allowed on this type"));
     }
     let generation = scope.get("generation").as_i64().unwrap_or(0);
     if generation < 0 {
         let path = scope.path.child("generation");
-        errors.push(FieldError::invalid(path, Value::Int(generation), "must be greater than or equal to 0"));
+        errors.push(FieldError::invalid(path, generation, "must be greater than or equal to 0"));
     }
     validate_common(scope, errors);
 }
@@ -133,7 +130,7 @@ fn validate_common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Validates the lowercased keys and the total size of annotations.
 pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut size = 0;
-    for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
+    for (key, value) in value.entries() {
         for message in formats::validate_qualified_name(&key.to_lowercase()) {
             errors.push(FieldError::invalid(path.text(), &key[..], message));
         }
@@ -146,7 +143,7 @@ pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<Fie
 
 fn validate_owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut controller: Option<String> = None;
-    for owner in value.as_list().unwrap_or(&[]) {
+    for owner in value.items() {
         // Kubernetes' error names the list here, not its item.
         let place = *path;
         let text = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or("");
@@ -182,12 +179,10 @@ fn validate_owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
 
 fn check_finalizers(valid: Finalizers, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (value, path) = (scope.get("finalizers"), &scope.path.field("finalizers"));
-    let list = value.as_list().unwrap_or(&[]);
+    let list = value.items();
     for finalizer in list {
         let text = finalizer.as_str().unwrap_or("");
-        for message in formats::validate_qualified_name(text) {
-            errors.push(FieldError::invalid(path.text(), text, message));
-        }
+        check_format(formats::validate_qualified_name, text, path, errors);
     }
     if valid == Finalizers::Standard {
         validate_standard_finalizers(list, path, errors);
@@ -199,7 +194,7 @@ fn check_finalizers(valid: Finalizers, scope: &Scope<'_>, errors: &mut Vec<Field
     }
 }
 
-/// A finalizer without a domain must be one of Kubernetes' own.
+/// Checks that each finalizer without a domain is one of Kubernetes' own.
 fn validate_standard_finalizers(list: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (index, finalizer) in list.iter().enumerate() {
         let text = finalizer.as_str().unwrap_or("");
@@ -213,16 +208,9 @@ fn validate_standard_finalizers(list: &[Value], path: &Path<'_>, errors: &mut Ve
 fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = |name: &str| scope.old.and_then(|old| old.get(name)).unwrap_or(&NULL);
     if !old("deletionTimestamp").is_null() {
-        let known: std::collections::BTreeSet<_> =
-            old("finalizers").as_list().unwrap_or(&[]).iter().map(Value::as_str).collect();
-        let mut new: Vec<String> = scope
-            .get("finalizers")
-            .as_list()
-            .unwrap_or(&[])
-            .iter()
-            .filter(|f| !known.contains(&f.as_str()))
-            .map(|f| quote(f.as_str().unwrap_or("")))
-            .collect();
+        let known: BTreeSet<&str> = old("finalizers").items().iter().filter_map(Value::as_str).collect();
+        let current = scope.get("finalizers").items().iter().filter_map(Value::as_str);
+        let mut new: Vec<String> = current.filter(|name| !known.contains(name)).map(quote).collect();
         new.sort();
         new.dedup();
         if !new.is_empty() {
@@ -238,11 +226,7 @@ fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let generation = scope.get("generation").as_i64().unwrap_or(0);
     if generation < old("generation").as_i64().unwrap_or(0) {
-        errors.push(FieldError::invalid(
-            scope.path.child("generation"),
-            Value::Int(generation),
-            "must not be decremented",
-        ));
+        errors.push(FieldError::invalid(scope.path.child("generation"), generation, "must not be decremented"));
     }
     let fixed = ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"];
     for field in fixed {

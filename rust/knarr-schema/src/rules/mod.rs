@@ -1,4 +1,4 @@
-//! Rules as trees of nodes: one enum, and one file per node type, each with a `build` from JSON and a `run` on a value.
+//! Rules as trees of nodes: one enum, and one file per node type, which is built from JSON and run on a value.
 //!
 //! A node is applied to one place in an object ([`Scope`]): it gets the value there (null if absent), on an update the
 //! old value, the path, and the group that called it. It adds errors in the same order as Kubernetes, and never changes
@@ -144,6 +144,16 @@ impl<'d> Builder<'d> {
         docs.iter().enumerate().map(|(index, doc)| self.build_node(&format!("{at}[{index}]"), doc)).collect()
     }
 
+    /// Builds the children of a node whose only argument is `rules`.
+    fn build_inner_rules(&mut self, at: &str, doc: &Json) -> Result<Vec<Node>, CompileError> {
+        #[derive(serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Doc {
+            rules: Vec<Json>,
+        }
+        self.build_nodes(at, &parse_node_args::<Doc>(at, doc)?.rules)
+    }
+
     /// Builds one node. `at` is its place in the document, for errors.
     pub fn build_node(&mut self, at: &str, doc: &Json) -> Result<Node, CompileError> {
         let rule = doc.get("rule").and_then(Json::as_str).unwrap_or("");
@@ -151,23 +161,23 @@ impl<'d> Builder<'d> {
             "at" => Node::At(at::At::build(at, doc, self)?),
             "apply" => Node::Apply(apply::Apply::build(at, doc, self)?),
             "when" => Node::When(when::When::build(at, doc, self)?),
-            "first" => Node::First(first::First::build(at, doc, self)?),
+            "first" => Node::First(first::First(self.build_inner_rules(at, doc)?)),
             "required" => Node::Required(parse_node_args(at, doc)?),
             "enum" => Node::Enum(parse_node_args(at, doc)?),
             "range" => Node::Range(parse_node_args(at, doc)?),
             "length" => Node::Length(parse_node_args(at, doc)?),
             "format" => Node::Format(format::FormatNode::build(at, doc)?),
-            "unique" => Node::Unique(unique::Unique::build(at, doc)?),
+            "unique" => Node::Unique(parse_node_args(at, doc)?),
             "union" => Node::Union(union::Union::build(at, doc, self)?),
             "fail" => Node::Fail(fail::Fail::build(at, doc)?),
             "reference" => Node::Reference(reference::Reference::build(at, doc)?),
             "quantity" => Node::Quantity(parse_node_args(at, doc)?),
-            "selector" => Node::Selector(selector::Selector::build(at, doc)?),
+            "selector" => Node::Selector(parse_node_args(at, doc)?),
             "meta" => Node::Meta(meta::Meta::build(at, doc)?),
             "immutable" => Node::Immutable(parse_node_args(at, doc)?),
-            "eachNew" => Node::EachNew(each_new::EachNew::build(at, doc, self)?),
+            "eachNew" => Node::EachNew(each_new::EachNew(self.build_inner_rules(at, doc)?)),
             "altered" => Node::Altered(altered::Altered::build(at, doc, self)?),
-            "ratchet" => Node::Ratchet(ratchet::Ratchet::build(at, doc, self)?),
+            "ratchet" => Node::Ratchet(ratchet::Ratchet(self.build_inner_rules(at, doc)?)),
             "native" => Node::Native(native::Native::build(at, doc, self.library)?),
             "" => return Err(CompileError::new(at, "a node needs a `rule`")),
             other => return Err(CompileError::new(at, format!("no rule is called {other}"))),
@@ -200,8 +210,8 @@ impl Rules {
         run(&self.create, &self.groups, value, None)
     }
 
-    /// A subresource without rules is not checked, because the machinery has already reverted everything that it may
-    /// not change.
+    /// Validates an update. A subresource without rules needs no check, because the fields that it may not change have
+    /// already been reverted.
     pub fn update(&self, new: &Value, old: &Value, subresource: &Subresource) -> Vec<FieldError> {
         let nodes = match subresource {
             Subresource::None => &self.update,

@@ -22,7 +22,6 @@ impl Native {
         #[serde(deny_unknown_fields)]
         struct Doc {
             name: String,
-            #[serde(default)]
             with: Option<Json>,
         }
         let doc: Doc = parse_node_args(at, doc)?;

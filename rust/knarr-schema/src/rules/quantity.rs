@@ -6,14 +6,12 @@ use crate::error::FieldError;
 use knarr_value::{Quantity, Value};
 use serde::Deserialize;
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct QuantityNode {
     /// Reject zero as well.
-    #[serde(default)]
     positive: bool,
     /// Reject fractions, for resources that are counted.
-    #[serde(default)]
     integer: bool,
 }
 

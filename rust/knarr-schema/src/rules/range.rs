@@ -14,7 +14,6 @@ pub struct Range {
     max: Option<i64>,
     #[serde(default)]
     zero: bool,
-    #[serde(default)]
     detail: Option<MessageTemplate>,
 }
 

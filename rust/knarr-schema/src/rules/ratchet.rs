@@ -3,24 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Builder, Frame, Node, Scope};
-use crate::error::{CompileError, FieldError};
-use serde_json::Value as Json;
+use super::{Frame, Node, Scope};
+use crate::error::FieldError;
 
 #[derive(Debug)]
-pub struct Ratchet(Vec<Node>);
+pub struct Ratchet(pub Vec<Node>);
 
 impl Ratchet {
-    pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
-        #[derive(serde::Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Doc {
-            rules: Vec<Json>,
-        }
-        let doc: Doc = super::parse_node_args(at, doc)?;
-        builder.build_nodes(at, &doc.rules).map(Self)
-    }
-
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let before = errors.len();
         scope.run(&self.0, errors);

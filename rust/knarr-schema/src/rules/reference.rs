@@ -24,7 +24,6 @@ impl Reference {
         struct Doc {
             list: String,
             key: Str,
-            #[serde(default)]
             invalid: Option<MessageTemplate>,
         }
         let doc: Doc = super::parse_node_args(at, doc)?;
@@ -33,7 +32,7 @@ impl Reference {
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let text = scope.value.as_str().unwrap_or("");
-        let items = self.list.find(scope).as_list().unwrap_or(&[]);
+        let items = self.list.find(scope).items();
         if items.iter().any(|item| item.get(&self.key).and_then(Value::as_str).unwrap_or("") == text) {
             return;
         }

@@ -6,16 +6,13 @@ use crate::error::FieldError;
 use knarr_value::Value;
 use serde::Deserialize;
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Required {
-    #[serde(default)]
     detail: MessageTemplate,
     /// Only null counts as missing, not an empty string, list or struct (for a pointer in Go).
-    #[serde(default)]
     pointer: bool,
     /// Zero also counts as missing (for a non-pointer integer in Go).
-    #[serde(default)]
     number: bool,
 }
 

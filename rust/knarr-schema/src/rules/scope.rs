@@ -60,14 +60,9 @@ impl<'a> Scope<'a> {
 }
 
 /// Whether a value is null, "", [] or {}: Go's zero value of a pointer, string, list or map.
+#[inline]
 pub fn is_unset(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Str(s) => s.is_empty(),
-        Value::List(l) => l.is_empty(),
-        Value::Map(m) => m.is_empty(),
-        _ => false,
-    }
+    value.is_empty()
 }
 
 /// The position of a named group.

@@ -1,36 +1,29 @@
 //! `selector`: a LabelSelector must be valid. With `labels`, a map of labels.
 
 use super::Scope;
-use crate::error::{CompileError, FieldError};
+use crate::error::{FieldError, check_format};
 use crate::formats;
 use crate::path::Path;
-use knarr_value::{Str, Value};
+use knarr_value::Value;
 use serde::Deserialize;
-use serde_json::Value as Json;
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Selector {
     /// The value is a map of labels, not a selector.
-    #[serde(default)]
     labels: bool,
     /// Values of expressions are not checked (because stored objects may contain invalid ones).
-    #[serde(default)]
     lax_values: bool,
 }
 
 impl Selector {
-    pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
-        super::parse_node_args(at, doc)
-    }
-
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if self.labels {
             return validate_labels(scope.value, scope.path, errors);
         }
         validate_labels(scope.get("matchLabels"), &scope.path.field("matchLabels"), errors);
         let list = scope.path.field("matchExpressions");
-        for (index, term) in scope.get("matchExpressions").as_list().unwrap_or(&[]).iter().enumerate() {
+        for (index, term) in scope.get("matchExpressions").items().iter().enumerate() {
             self.validate_requirement(term, &list.index(index), errors);
         }
     }
@@ -51,31 +44,23 @@ impl Selector {
             other => errors.push(FieldError::invalid(path.child("operator"), other, "not a valid selector operator")),
         }
         let key = term.get("key").and_then(Value::as_str).unwrap_or("");
-        for message in formats::validate_qualified_name(key) {
-            errors.push(FieldError::invalid(path.child("key"), key, message));
-        }
+        check_format(formats::validate_qualified_name, key, &path.field("key"), errors);
         if self.lax_values {
             return;
         }
         let list = path.field("values");
         for (index, value) in values.iter().enumerate() {
             let value = value.as_str().unwrap_or("");
-            for message in formats::validate_label_value(value) {
-                errors.push(FieldError::invalid(list.index(index).text(), value, message));
-            }
+            check_format(formats::validate_label_value, value, &list.index(index), errors);
         }
     }
 }
 
-/// Keys must be qualified names, values label values. Every error names the map, as in Kubernetes.
+/// Validates the keys and values of a label map. As in Kubernetes, errors are reported on the map.
 pub fn validate_labels(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
-        for message in formats::validate_qualified_name(key) {
-            errors.push(FieldError::invalid(path.text(), Value::Str(Str::from(&key[..])), message));
-        }
+    for (key, value) in value.entries() {
+        check_format(formats::validate_qualified_name, key, path, errors);
         let text = value.as_str().unwrap_or("");
-        for message in formats::validate_label_value(text) {
-            errors.push(FieldError::invalid(path.text(), text, message));
-        }
+        check_format(formats::validate_label_value, text, path, errors);
     }
 }

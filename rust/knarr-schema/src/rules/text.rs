@@ -7,58 +7,25 @@ use serde::Deserialize;
 
 /// A text with placeholders for a value and a field.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(from = "String")]
-pub struct MessageTemplate(Vec<Part>);
-
-#[derive(Clone, Debug)]
-enum Part {
-    Words(String),
-    Value,
-    Field,
-}
-
-impl From<String> for MessageTemplate {
-    fn from(text: String) -> Self {
-        let mut parts = Vec::new();
-        let mut rest = text.as_str();
-        let next = |rest: &str| {
-            let places = [("{value}", Part::Value), ("{field}", Part::Field)];
-            let found = places.into_iter().filter_map(|(name, part)| Some((rest.find(name)?, name.len(), part)));
-            found.min_by_key(|(at, ..)| *at)
-        };
-        while let Some((at, length, part)) = next(rest) {
-            parts.extend((at > 0).then(|| Part::Words(rest[..at].to_owned())));
-            parts.push(part);
-            rest = &rest[at + length..];
-        }
-        parts.extend((!rest.is_empty()).then(|| Part::Words(rest.to_owned())));
-        Self(parts)
-    }
-}
+#[serde(transparent)]
+pub struct MessageTemplate(String);
 
 impl From<&str> for MessageTemplate {
     fn from(text: &str) -> Self {
-        Self::from(text.to_owned())
+        Self(text.to_owned())
     }
 }
 
 impl MessageTemplate {
     /// Fills in the placeholders.
     pub fn render(&self, path: &Path<'_>, value: &Value) -> String {
-        match &self.0[..] {
-            [] => String::new(),
-            [Part::Words(words)] => words.clone(),
-            parts => parts
-                .iter()
-                .map(|part| match part {
-                    Part::Words(words) => words.clone(),
-                    Part::Value => match value {
-                        Value::Str(text) => text.to_string(),
-                        other => other.to_string(),
-                    },
-                    Part::Field => path.last_field_name().to_owned(),
-                })
-                .collect(),
+        // Split first, so that placeholders within the value or the field name are not expanded.
+        let parts: Vec<_> =
+            self.0.split("{value}").map(|part| part.replace("{field}", path.last_field_name())).collect();
+        match value {
+            _ if parts.len() == 1 => parts.concat(),
+            Value::Str(text) => parts.join(text),
+            other => parts.join(&other.to_string()),
         }
     }
 }

@@ -22,7 +22,6 @@ impl Union {
         #[serde(deny_unknown_fields)]
         struct Doc {
             members: Vec<(Str, Vec<Json>)>,
-            #[serde(default)]
             none: Option<MessageTemplate>,
             many: MessageTemplate,
         }

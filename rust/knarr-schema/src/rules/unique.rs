@@ -2,13 +2,13 @@
 
 use super::Scope;
 use super::text::MessageTemplate;
-use crate::error::{CompileError, FieldError};
+use crate::error::FieldError;
 use knarr_value::{Str, Value};
 use serde::Deserialize;
-use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-#[derive(Debug)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Unique {
     by: Vec<Str>,
     /// The field of the item that errors name; if empty, the item itself.
@@ -35,36 +35,8 @@ enum DuplicateDisplay {
 }
 
 impl Unique {
-    pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase", deny_unknown_fields)]
-        struct Doc {
-            #[serde(default)]
-            by: Vec<Str>,
-            #[serde(default)]
-            report: Option<Str>,
-            #[serde(default)]
-            skip_empty: bool,
-            #[serde(default)]
-            invalid: Option<MessageTemplate>,
-            #[serde(default)]
-            sound: bool,
-            #[serde(default)]
-            show: DuplicateDisplay,
-        }
-        let doc: Doc = super::parse_node_args(at, doc)?;
-        Ok(Self {
-            by: doc.by,
-            report: doc.report,
-            skip_empty: doc.skip_empty,
-            invalid: doc.invalid,
-            sound: doc.sound,
-            show: doc.show,
-        })
-    }
-
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-        let items = scope.value.as_list().unwrap_or(&[]);
+        let items = scope.value.items();
         if items.len() < 2 {
             return;
         }
@@ -91,18 +63,11 @@ impl Unique {
                 }
                 continue;
             }
-            let path = match &self.report {
-                Some(child) => place.child(child),
-                None => place.text(),
-            };
+            let path = place.child_or_self(self.report.as_deref());
             let value = match (self.show, self.by.first()) {
                 (DuplicateDisplay::Key, Some(name)) => key(name).clone(),
                 (DuplicateDisplay::Keys, Some(_)) => {
-                    let mut map = knarr_value::Map::new();
-                    for name in &self.by {
-                        map.insert(name.clone(), key(name).clone());
-                    }
-                    Value::Map(map)
+                    Value::Map(self.by.iter().map(|name| (name.clone(), key(name).clone())).collect())
                 }
                 _ => item.clone(),
             };

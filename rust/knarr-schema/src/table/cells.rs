@@ -10,7 +10,7 @@ const ENTRIES_SHOWN_MAX: usize = 3;
 
 /// The items at a path; empty if it is not a list.
 pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
-    value.path(path).and_then(Value::as_list).unwrap_or_default()
+    value.list_at(path)
 }
 
 /// The number at a path; 0 if there is none.
@@ -89,7 +89,7 @@ pub fn selector_labels_cell(row: &Row<'_>) -> Value {
     let selector = selector.and_then(Value::as_map);
     let mut pairs: Vec<String> =
         selector.into_iter().flatten().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
-    pairs.sort_unstable();
+    pairs.sort();
     none_if_empty(pairs.join(","))
 }
 

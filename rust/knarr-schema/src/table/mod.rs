@@ -10,7 +10,7 @@ pub mod cells;
 mod tests;
 
 use knarr_base::WallTime;
-use knarr_value::{Map, Value, time::Timestamp};
+use knarr_value::{Value, time::Timestamp, value};
 
 use crate::custom::jsonpath::JsonPath;
 use crate::doc::ColumnDoc;
@@ -90,15 +90,7 @@ const CREATED_DESCRIPTION: &str = "CreationTimestamp is a timestamp representing
 
 impl Columns {
     pub fn definitions(&self) -> Vec<Value> {
-        let definition = |name: &str, kind: &str, format: &str, description: &str, priority: i32| {
-            let mut map = Map::with_capacity(5);
-            map.insert("name", name);
-            map.insert("type", kind);
-            map.insert("format", format);
-            map.insert("description", description);
-            map.insert("priority", i64::from(priority));
-            Value::Map(map)
-        };
+        let definition = |name: &str, kind: &str, format: &str, description: &str, priority: i32| value!({"name": name, "type": kind, "format": format, "description": description, "priority": priority});
         if self.0.is_empty() {
             return vec![
                 definition("Name", "string", "name", NAME_DESCRIPTION, 0),

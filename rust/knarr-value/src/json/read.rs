@@ -110,8 +110,7 @@ pub(super) struct Reader<'t> {
     slots: Vec<Slot>,
     /// The number of slots in use.
     used: usize,
-    /// Whether to leave out metadata.managedFields.
-    without_owners: bool,
+    skips_managed_fields: bool,
 }
 
 impl<'t> Reader<'t> {
@@ -125,7 +124,7 @@ impl<'t> Reader<'t> {
             duplicates: Duplicates::default(),
             slots: Vec::new(),
             used: 0,
-            without_owners: false,
+            skips_managed_fields: false,
         }
     }
 
@@ -135,7 +134,7 @@ impl<'t> Reader<'t> {
 
     /// Leaves out metadata.managedFields, without checking its text.
     pub(super) fn skip_managed_fields(self) -> Self {
-        Reader { without_owners: true, ..self }
+        Reader { skips_managed_fields: true, ..self }
     }
 
     pub(super) fn read_document(mut self) -> Result<Document> {
@@ -186,26 +185,26 @@ impl<'t> Reader<'t> {
     }
 
     /// Parses a value into its slot.
-    fn read_value(&mut self, trail: &PathLink<'_>) -> Result<()> {
+    fn read_value(&mut self, link: &PathLink<'_>) -> Result<()> {
         let value = match self.peek_token() {
             Some(b'"') => {
                 self.at += 1;
                 let text = self.read_string()?;
-                match &mut self.slots[trail.at].1 {
+                match &mut self.slots[link.at].1 {
                     Value::Str(empty) => write(empty, &text),
                     _ => unreachable!("the slot is empty"),
                 }
                 return Ok(());
             }
-            Some(b'{') => return self.read_nested(|r| r.read_object(trail)),
-            Some(b'[') => return self.read_nested(|r| r.read_array(trail)),
+            Some(b'{') => return self.read_nested(|r| r.read_object(link)),
+            Some(b'[') => return self.read_nested(|r| r.read_array(link)),
             Some(b'-' | b'0'..=b'9') => self.read_number()?,
             Some(b't') => self.read_literal("true", Value::Bool(true))?,
             Some(b'f') => self.read_literal("false", Value::Bool(false))?,
             Some(b'n') => self.read_literal("null", Value::Null)?,
             _ => return Err(self.unexpected_char_error("looking for beginning of value")),
         };
-        self.slots[trail.at].1 = value;
+        self.slots[link.at].1 = value;
         Ok(())
     }
 
@@ -243,12 +242,12 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    fn read_array(&mut self, trail: &PathLink<'_>) -> Result<()> {
+    fn read_array(&mut self, link: &PathLink<'_>) -> Result<()> {
         let first = self.used;
         if self.peek_token() != Some(b']') {
             loop {
                 let at = self.allocate_slot();
-                self.read_value(&PathLink { parent: Some(trail), at, first: Some(first) })?;
+                self.read_value(&PathLink { parent: Some(link), at, first: Some(first) })?;
                 match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b']') => break,
@@ -259,13 +258,13 @@ impl<'t> Reader<'t> {
         self.at += 1;
         let items = self.slots[first..self.used].iter_mut().map(|slot| take_slot(slot).1).collect();
         self.used = first;
-        self.slots[trail.at].1 = Value::List(items);
+        self.slots[link.at].1 = Value::List(items);
         Ok(())
     }
 
-    fn read_object(&mut self, trail: &PathLink<'_>) -> Result<()> {
+    fn read_object(&mut self, link: &PathLink<'_>) -> Result<()> {
         let first = self.used;
-        let (mut marks, mut map) = (0, Map::new());
+        let (mut fingerprints, mut map) = (0, Map::new());
         if self.peek_token() != Some(b'}') {
             loop {
                 if self.peek_token() != Some(b'"') {
@@ -274,17 +273,17 @@ impl<'t> Reader<'t> {
                 self.at += 1;
                 let at = self.allocate_slot();
                 let key = self.read_string()?;
-                let mark = key_fingerprint(&key);
+                let fingerprint = key_fingerprint(&key);
                 write(&mut self.slots[at].0, &key);
                 if self.peek_token() != Some(b':') {
                     return Err(self.unexpected_char_error("after object key"));
                 }
                 self.at += 1;
-                let here = PathLink { parent: Some(trail), at, first: None };
-                if self.without_owners
+                let here = PathLink { parent: Some(link), at, first: None };
+                if self.skips_managed_fields
                     && self.depth == 2
                     && key == "managedFields"
-                    && self.slots[trail.at].0 == "metadata"
+                    && self.slots[link.at].0 == "metadata"
                 {
                     self.skip_container()?;
                     self.slots[at] = EMPTY;
@@ -293,11 +292,11 @@ impl<'t> Reader<'t> {
                     self.read_value(&here)?;
                     if at - first >= SMALL_MAX || !map.is_empty() {
                         self.move_fields_to_map(&mut map, first, &here);
-                    } else if marks & mark != 0 {
+                    } else if fingerprints & fingerprint != 0 {
                         self.merge_duplicate(first, &here);
                     }
                 }
-                marks |= mark;
+                fingerprints |= fingerprint;
                 match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b'}') => break,
@@ -306,7 +305,7 @@ impl<'t> Reader<'t> {
             }
         }
         self.at += 1;
-        self.slots[trail.at].1 = if map.is_empty() {
+        self.slots[link.at].1 = if map.is_empty() {
             let fields = self.slots[first..self.used].iter_mut().map(take_slot).collect();
             self.used = first;
             Value::Map(Map::from_distinct(fields))
@@ -316,8 +315,7 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    /// If the newest field of the object whose fields begin at `first` is a duplicate, its value replaces the earlier
-    /// one.
+    /// If the newest field repeats a key, moves its value to the earlier field. `first` is the object's first slot.
     fn merge_duplicate(&mut self, first: usize, newest: &PathLink<'_>) {
         let (others, rest) = self.slots.split_at_mut(newest.at);
         if let Some((_, known)) = others[first..].iter_mut().find(|(key, _)| *key == rest[0].0) {
@@ -340,10 +338,10 @@ impl<'t> Reader<'t> {
     }
 
     #[cold]
-    fn report_duplicate(&mut self, trail: &PathLink<'_>) {
+    fn report_duplicate(&mut self, link: &PathLink<'_>) {
         self.duplicates.add(|| {
             let mut path = String::new();
-            trail.write(&self.slots, &mut path);
+            link.write(&self.slots, &mut path);
             path
         });
     }

@@ -31,8 +31,8 @@ pub(super) fn write_value(v: &Value, out: &mut Vec<u8>) {
         Value::Bool(true) => out.extend_from_slice(b"true"),
         Value::Bool(false) => out.extend_from_slice(b"false"),
         Value::Int(i) => write_integer(*i, out),
-        Value::Float(f) => write_float(*f, out),
-        Value::Str(s) => write_string(s, out),
+        Value::Float(f) => write_f64(*f, out),
+        Value::Str(s) => write_str(s, out),
         Value::List(items) => {
             out.push(b'[');
             for (i, item) in items.iter().enumerate() {
@@ -49,7 +49,7 @@ pub(super) fn write_value(v: &Value, out: &mut Vec<u8>) {
                 if i > 0 {
                     out.push(b',');
                 }
-                write_string(key, out);
+                write_str(key, out);
                 out.push(b':');
                 write_value(item, out);
             }
@@ -83,7 +83,7 @@ pub(super) fn write_pretty(v: &Value, indent: usize, level: usize, out: &mut Vec
                     out.push(b',');
                 }
                 write_newline(out, indent * (level + 1));
-                write_string(key, out);
+                write_str(key, out);
                 out.extend_from_slice(b": ");
                 write_pretty(item, indent, level + 1, out);
             }
@@ -94,7 +94,8 @@ pub(super) fn write_pretty(v: &Value, indent: usize, level: usize, out: &mut Vec
     }
 }
 
-pub(super) fn write_string(text: &str, out: &mut Vec<u8>) {
+/// Appends a quoted and escaped string.
+pub fn write_str(text: &str, out: &mut Vec<u8>) {
     let bytes = text.as_bytes();
     out.reserve(bytes.len() + 2);
     out.push(b'"');
@@ -143,9 +144,8 @@ fn write_integer(i: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// Like encoding/json's floatEncoder: the shortest digits; exponent form below 1e-6 and from 1e21 on, without the
-/// exponent's leading 0.
-pub(super) fn write_float(f: f64, out: &mut Vec<u8>) {
+/// Appends a float as encoding/json does, with the fewest digits. It uses an exponent below 1e-6 and from 1e21 on.
+pub fn write_f64(f: f64, out: &mut Vec<u8>) {
     use std::io::Write;
     if !f.is_finite() {
         out.extend_from_slice(b"null");

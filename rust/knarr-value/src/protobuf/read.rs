@@ -1,7 +1,7 @@
 //! Decodes a message into a canonical value.
 
 use super::UnknownFields;
-use super::wire::{self, Reader};
+use super::wire::{self, Reader, prefix_path};
 use crate::quantity;
 use crate::time::Timestamp;
 use crate::types::{Field, Shape, Type, WireItem};
@@ -17,16 +17,6 @@ struct Decoder<'t> {
 
 pub(super) fn decode_message(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: UnknownFields) -> Result<Value> {
     Decoder { types, unknown, depth: 0 }.decode_object(id, bytes)
-}
-
-fn prefix_path(error: Error, step: &str) -> Error {
-    match error {
-        Error::Protobuf { path, message } => {
-            let dot = if path.is_empty() { "" } else { "." };
-            Error::Protobuf { path: format!("{step}{dot}{path}"), message }
-        }
-        other => other,
-    }
 }
 
 impl Decoder<'_> {
@@ -114,10 +104,7 @@ impl Decoder<'_> {
                         _ => entry.skip(kind)?,
                     }
                 }
-                let value = match value {
-                    Some(v) => v,
-                    None => self.types.zero_value(&Field::new("", (**inner).clone())),
-                };
+                let value = value.unwrap_or_else(|| self.types.zero_of_shape(inner));
                 slot.make_map().insert(key, value);
             }
             shape => *slot = self.decode_value(shape, kind, r)?,
@@ -145,14 +132,9 @@ impl Decoder<'_> {
             Shape::Quantity => {
                 let mut text = "0".into();
                 let mut inner = Reader::new(r.read_bytes(kind)?);
-                while let Some((number, kind)) = inner.read_tag()? {
-                    match number {
-                        1 => {
-                            text = quantity::canonicalize(inner.read_text(kind)?)
-                                .map_err(|e| wire::wire_error(e.to_string()))?
-                        }
-                        _ => inner.skip(kind)?,
-                    }
+                while let Some(kind) = inner.next_wrapped_field()? {
+                    let given = inner.read_text(kind)?;
+                    text = quantity::canonicalize(given).map_err(|e| wire::wire_error(e.to_string()))?;
                 }
                 Value::Str(text)
             }
@@ -160,11 +142,8 @@ impl Decoder<'_> {
             Shape::Fields | Shape::Raw | Shape::Any => {
                 let mut raw: &[u8] = &[];
                 let mut inner = Reader::new(r.read_bytes(kind)?);
-                while let Some((number, kind)) = inner.read_tag()? {
-                    match number {
-                        1 => raw = inner.read_bytes(kind)?,
-                        _ => inner.skip(kind)?,
-                    }
+                while let Some(kind) = inner.next_wrapped_field()? {
+                    raw = inner.read_bytes(kind)?;
                 }
                 self.decode_raw(raw)?
             }
@@ -175,11 +154,8 @@ impl Decoder<'_> {
             Shape::List(inner) => {
                 let mut items = Vec::new();
                 let mut message = Reader::new(r.read_bytes(kind)?);
-                while let Some((number, kind)) = message.read_tag()? {
-                    match number {
-                        1 => items.push(self.decode_value(inner, kind, &mut message)?),
-                        _ => message.skip(kind)?,
-                    }
+                while let Some(kind) = message.next_wrapped_field()? {
+                    items.push(self.decode_value(inner, kind, &mut message)?);
                 }
                 Value::List(items)
             }
@@ -210,13 +186,8 @@ impl Decoder<'_> {
 
     /// Decodes JSONSchemaPropsOrBool, OrArray or OrStringArray. The field that is set selects the variant.
     fn decode_union(&mut self, shape: &Shape, id: TypeId, bytes: &[u8]) -> Result<Value> {
-        let (mut schema, mut other) = (
-            None,
-            match shape {
-                Shape::OrBool(_) => Value::Bool(false),
-                _ => Value::Null,
-            },
-        );
+        let mut schema = None;
+        let mut other = if matches!(shape, Shape::OrBool(_)) { Value::Bool(false) } else { Value::Null };
         let mut r = Reader::new(bytes);
         while let Some((number, kind)) = r.read_tag()? {
             match (shape, number) {
@@ -241,9 +212,7 @@ impl Decoder<'_> {
 
 /// Sorts the keys of a map field, as Go's JSON does. Struct fields are already in order.
 fn sort_map_keys(f: &Field, mut v: Value) -> Value {
-    if let (Shape::Map(_), Value::Map(map)) = (&f.shape, &mut v)
-        && !map.keys().is_sorted()
-    {
+    if let (Shape::Map(_), Value::Map(map)) = (&f.shape, &mut v) {
         map.sort_keys();
     }
     v

@@ -11,6 +11,13 @@ pub(super) fn wire_error(message: impl Into<String>) -> Error {
     Error::Protobuf { path: String::new(), message: message.into() }
 }
 
+/// Adds a step to the beginning of an error's path.
+pub(super) fn prefix_path(error: Error, step: &str) -> Error {
+    let Error::Protobuf { path, message } = error else { return error };
+    let dot = if path.is_empty() || path.starts_with('[') { "" } else { "." };
+    Error::Protobuf { path: format!("{step}{dot}{path}"), message }
+}
+
 pub(super) fn put_varint(out: &mut Vec<u8>, mut n: u64) {
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
@@ -31,11 +38,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 
 /// Writes a message in place, with one byte reserved for its length. If the length needs more, the message is moved,
 /// which is rare for small ones and cheap (a memmove) for large ones.
-pub(super) fn put_message<E>(
-    out: &mut Vec<u8>,
-    number: u32,
-    body: impl FnOnce(&mut Vec<u8>) -> std::result::Result<(), E>,
-) -> std::result::Result<(), E> {
+pub(super) fn put_message(out: &mut Vec<u8>, number: u32, body: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
     put_tag(out, number, LENGTH);
     let at = out.len();
     out.push(0);
@@ -120,6 +123,17 @@ impl<'a> Reader<'a> {
 
     pub(super) fn read_text(&mut self, kind: u8) -> Result<&'a str> {
         std::str::from_utf8(self.read_bytes(kind)?).map_err(|_| wire_error("a string that is not UTF-8"))
+    }
+
+    /// Skips to the next field with the number 1, the only field of a wrapper message. Returns its wire type.
+    pub(super) fn next_wrapped_field(&mut self) -> Result<Option<u8>> {
+        while let Some((number, kind)) = self.read_tag()? {
+            if number == 1 {
+                return Ok(Some(kind));
+            }
+            self.skip(kind)?;
+        }
+        Ok(None)
     }
 
     pub(super) fn skip(&mut self, kind: u8) -> Result<()> {

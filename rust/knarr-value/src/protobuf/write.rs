@@ -1,6 +1,6 @@
 //! Encodes a value as a message.
 
-use super::wire::{self, put_bytes, put_message, put_tag, put_varint};
+use super::wire::{self, prefix_path, put_bytes, put_message, put_tag, put_varint};
 use crate::quantity;
 use crate::time::Timestamp;
 use crate::types::{Field, Shape, Type, WireItem};
@@ -10,17 +10,6 @@ use base64::engine::general_purpose::STANDARD;
 
 /// Go's zero time: year 1.
 const ZERO_TIME: i64 = -62_135_596_800;
-
-/// Adds a step to the beginning of an error's path.
-fn prefix_path(error: Error, step: &str) -> Error {
-    match error {
-        Error::Protobuf { path, message } => {
-            let dot = if path.is_empty() || path.starts_with('[') { "" } else { "." };
-            Error::Protobuf { path: format!("{step}{dot}{path}"), message }
-        }
-        other => other,
-    }
-}
 
 fn type_error(value: &Value, expected: &str) -> Error {
     wire::wire_error(format!("expected {expected}, got {}", value.type_name()))
@@ -71,9 +60,7 @@ fn encode_field(types: &TypeTable, f: &Field, v: &Value, out: &mut Vec<u8>) -> R
         Shape::List(inner) if !f.wrapped => encode_list(types, f.number, inner, v, out),
         Shape::Map(inner) => {
             let map = v.as_map().ok_or_else(|| type_error(v, "an object"))?;
-            let mut keys: Vec<_> = map.iter().collect();
-            keys.sort_unstable_by(|a, b| a.0.as_str().cmp(b.0.as_str()));
-            for (key, v) in keys {
+            for (key, v) in map.sorted_entries() {
                 put_message(out, f.number, |out| {
                     put_bytes(out, 1, key.as_bytes());
                     encode_value(types, 2, inner, v, out).map_err(|e| prefix_path(e, &format!("[{key}]")))
@@ -184,7 +171,7 @@ fn encode_value(types: &TypeTable, number: u32, shape: &Shape, v: &Value, out: &
             if !v.is_null() {
                 put_bytes(out, 1, &json::to_vec(v));
             }
-            Ok::<_, Error>(())
+            Ok(())
         })?,
         Shape::Struct(id) => put_message(out, number, |out| encode_message(types, *id, v, out))?,
         Shape::OrBool(id) => put_message(out, number, |out| {

@@ -24,10 +24,6 @@ pub struct FieldSelector {
     terms: Vec<FieldTerm>,
 }
 
-fn selector_error(message: String) -> Error {
-    Error::FieldSelector(message)
-}
-
 impl FieldSelector {
     pub fn everything() -> Self {
         FieldSelector::default()
@@ -45,11 +41,14 @@ impl FieldSelector {
         parts.sort_unstable();
         let mut terms = Vec::new();
         for part in parts.into_iter().filter(|p| !p.is_empty()) {
-            let Some(at) = part.find(['!', '=']).and_then(|from| find_operator(part, from)) else {
-                return Err(selector_error(format!("invalid selector: '{text}'; can't understand '{part}'")));
+            let Some((left, right)) = part.split_once('=') else {
+                return Err(Error::FieldSelector(format!("invalid selector: '{text}'; can't understand '{part}'")));
             };
-            let (from, length, op) = at;
-            terms.push(FieldTerm { field: part[..from].into(), op, value: unescape(&part[from + length..])?.into() });
+            let (field, op, value) = match left.strip_suffix('!') {
+                Some(field) => (field, FieldOp::NotEquals, right),
+                None => (left, FieldOp::Equals, right.strip_prefix('=').unwrap_or(right)),
+            };
+            terms.push(FieldTerm { field: field.into(), op, value: unescape(value)?.into() });
         }
         Ok(FieldSelector { terms })
     }
@@ -76,22 +75,6 @@ impl FieldSelector {
     pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.op == FieldOp::Equals && t.field == field).map(|t| t.value.as_str())
     }
-}
-
-/// The first operator at or after a position: (position, length, operator).
-fn find_operator(part: &str, from: usize) -> Option<(usize, usize, FieldOp)> {
-    (from..part.len()).filter(|&i| part.is_char_boundary(i)).find_map(|i| {
-        let rest = &part[i..];
-        if rest.starts_with("!=") {
-            Some((i, 2, FieldOp::NotEquals))
-        } else if rest.starts_with("==") {
-            Some((i, 2, FieldOp::Equals))
-        } else if rest.starts_with('=') {
-            Some((i, 1, FieldOp::Equals))
-        } else {
-            None
-        }
-    })
 }
 
 /// Split at commas without a preceding backslash.
@@ -121,12 +104,14 @@ fn unescape(value: &str) -> Result<String> {
                 Some(c @ ('\\' | ',' | '=')) => out.push(c),
                 other => {
                     let sequence: String = std::iter::once('\\').chain(other).collect();
-                    return Err(selector_error(format!("invalid field selector: invalid escape sequence: {sequence}")));
+                    return Err(Error::FieldSelector(format!(
+                        "invalid field selector: invalid escape sequence: {sequence}"
+                    )));
                 }
             },
             // Go prints the rune as a number here.
             ',' | '=' => {
-                return Err(selector_error(format!(
+                return Err(Error::FieldSelector(format!(
                     "invalid field selector: unescaped character in value: {}",
                     c as u32
                 )));

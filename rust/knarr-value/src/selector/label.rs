@@ -67,9 +67,7 @@ pub struct Requirement {
 
 /// Formats values as JSON, `["a","b"]`, which is how Kubernetes' field.Invalid prints a slice.
 fn format_values(values: &[Str]) -> String {
-    let mut out = Vec::new();
-    crate::json::write(&values.iter().collect::<Value>(), &mut out);
-    String::from_utf8_lossy(&out).into_owned()
+    values.iter().collect::<Value>().to_string()
 }
 
 impl Requirement {
@@ -78,13 +76,13 @@ impl Requirement {
         use Operator::{DoesNotExist, DoubleEquals, Equals, Exists, GreaterThan, In, LessThan, NotEquals, NotIn};
         let key = key.into();
         let mut errors = Vec::new();
-        let sentences = formats::validate_qualified_name(&key);
-        if !sentences.is_empty() {
-            errors.push(format!("key: Invalid value: {}: {}", quote(&key), sentences.join("; ")));
+        let messages = formats::validate_qualified_name(&key);
+        if !messages.is_empty() {
+            errors.push(format!("key: Invalid value: {}: {}", quote(&key), messages.join("; ")));
         }
-        let mut count = |wrong: bool, sentence: &str| {
+        let mut count = |wrong: bool, detail: &str| {
             if wrong {
-                errors.push(format!("values: Invalid value: {}: {sentence}", format_values(&values)));
+                errors.push(format!("values: Invalid value: {}: {detail}", format_values(&values)));
             }
         };
         match operator {
@@ -98,15 +96,15 @@ impl Requirement {
             GreaterThan | LessThan => {
                 count(values.len() != 1, "for 'Gt', 'Lt' operators, exactly one value is required");
                 for (i, v) in values.iter().enumerate().filter(|(_, v)| v.parse::<i64>().is_err()) {
-                    let sentence = "for 'Gt', 'Lt' operators, the value must be an integer";
-                    errors.push(format!("values[{i}]: Invalid value: {}: {sentence}", quote(v)));
+                    let detail = "for 'Gt', 'Lt' operators, the value must be an integer";
+                    errors.push(format!("values[{i}]: Invalid value: {}: {detail}", quote(v)));
                 }
             }
         }
         for (i, v) in values.iter().enumerate() {
-            let sentences = formats::validate_label_value(v);
-            if !sentences.is_empty() {
-                errors.push(format!("values[{i}][{key}]: Invalid value: {}: {}", quote(v), sentences.join("; ")));
+            let messages = formats::validate_label_value(v);
+            if !messages.is_empty() {
+                errors.push(format!("values[{i}][{key}]: Invalid value: {}: {}", quote(v), messages.join("; ")));
             }
         }
         match errors.len() {
@@ -141,11 +139,16 @@ impl Requirement {
 /// A conjunction of requirements, or a selector that matches nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct LabelSelector {
-    pub(super) requirements: Vec<Requirement>,
-    pub(super) nothing: bool,
+    requirements: Vec<Requirement>,
+    nothing: bool,
 }
 
 impl LabelSelector {
+    pub(super) fn from_requirements(mut requirements: Vec<Requirement>) -> Self {
+        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
+        LabelSelector { requirements, nothing: false }
+    }
+
     /// Matches every object.
     pub fn everything() -> Self {
         LabelSelector::default()
@@ -201,8 +204,7 @@ impl LabelSelector {
                 requirements.push(Requirement::new(e.str_at(&["key"]), operator, values)?);
             }
         }
-        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
-        Ok(LabelSelector { requirements, nothing: false })
+        Ok(Self::from_requirements(requirements))
     }
 
     /// Builds a selector from a label map, such as a ReplicationController's. Non-string values count as "".
@@ -214,9 +216,7 @@ impl LabelSelector {
     /// Kubernetes.
     pub fn from_equals<K: Into<Str>, V: Into<Str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let one = |(k, v): (K, V)| Requirement { key: k.into(), operator: Operator::Equals, values: vec![v.into()] };
-        let mut requirements: Vec<_> = pairs.into_iter().map(one).collect();
-        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
-        LabelSelector { requirements, nothing: false }
+        Self::from_requirements(pairs.into_iter().map(one).collect())
     }
 
     /// Matches what both selectors match.
@@ -226,8 +226,7 @@ impl LabelSelector {
                 self.requirements.push(requirement.clone());
             }
         }
-        self.requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
-        LabelSelector { requirements: self.requirements, nothing: self.nothing || other.nothing }
+        Self { nothing: self.nothing || other.nothing, ..Self::from_requirements(self.requirements) }
     }
 
     pub fn requirements(&self) -> &[Requirement] {

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
-    Error,
     End,
     Identifier,
     Close,
@@ -58,25 +57,15 @@ fn tokenize(text: &str) -> Vec<(Token, String)> {
         }
         let start = at;
         if is_symbol_byte(bytes[at]) {
-            let mut last = None;
-            while at < bytes.len() && is_symbol_byte(bytes[at]) {
-                match keyword_token(&text[start..=at]) {
-                    Some(token) => last = Some((token, text[start..=at].to_owned())),
-                    None if last.is_some() => break,
-                    None => {}
-                }
-                at += 1;
-            }
-            items.push(
-                last.unwrap_or_else(|| (Token::Error, format!("error expected: keyword found '{}'", &text[start..at]))),
-            );
+            // Each symbol is a token of its own, except in `==` and `!=`.
+            at += if matches!(bytes[at..], [b'=' | b'!', b'=', ..]) { 2 } else { 1 };
         } else {
             while at < bytes.len() && bytes[at] != 0 && !is_symbol_byte(bytes[at]) && !b" \t\r\n".contains(&bytes[at]) {
                 at += 1;
             }
-            let word = &text[start..at];
-            items.push((keyword_token(word).unwrap_or(Token::Identifier), word.to_owned()));
         }
+        let word = &text[start..at];
+        items.push((keyword_token(word).unwrap_or(Token::Identifier), word.to_owned()));
     }
 }
 
@@ -94,9 +83,7 @@ impl LabelSelector {
     ///
     /// Errors: [`Error::LabelSelector`] with the text of labels.Parse.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut requirements = parse_requirements(text)?;
-        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
-        Ok(LabelSelector { requirements, nothing: false })
+        parse_requirements(text).map(Self::from_requirements)
     }
 }
 
@@ -155,9 +142,9 @@ impl Parser {
         if token != Token::Identifier {
             return Err(unexpected_token(&key, "identifier"));
         }
-        let sentences = formats::validate_qualified_name(&key);
-        if !sentences.is_empty() {
-            let message = format!("<nil>: Invalid value: {}: {}", quote(&key), sentences.join("; "));
+        let messages = formats::validate_qualified_name(&key);
+        if !messages.is_empty() {
+            let message = format!("<nil>: Invalid value: {}: {}", quote(&key), messages.join("; "));
             return Err(Error::LabelSelector(message));
         }
         if negated {

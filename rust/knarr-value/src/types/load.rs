@@ -42,7 +42,7 @@ pub(super) fn parse_table(bytes: &[u8]) -> Result<TypeTable> {
         }
     }
     let types = list_field(&document, "types")?.iter().map(parse_type).collect::<Result<Vec<_>>>()?;
-    TypeTable::build(None, types)
+    TypeTable::build(types)
 }
 
 fn list_field<'a>(v: &'a Value, key: &str) -> Result<&'a [Value]> {

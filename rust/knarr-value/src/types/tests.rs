@@ -23,16 +23,13 @@ fn tables_are_read() {
 }
 
 #[test]
-fn tables_are_extended_without_changing_ids() {
-    let base = Arc::new(TypeTable::load(TABLE.as_bytes()).unwrap());
-    let own = TypeId(base.len() as u32);
-    let fields = vec![Field::new("again", Shape::Struct(own)), Field::new("inner", Shape::Struct(TypeId(0)))];
-    let more = base.extend(vec![Type::new("example.com.v1.Thing", fields)]).unwrap();
-    assert_eq!(more.id("example.com.v1.Thing"), Some(own));
-    assert_eq!(more.get(TypeId(0)).name, "x.Inner");
-    assert_eq!(more.id("x.Outer"), base.id("x.Outer"));
-    assert_eq!(more.iter().count(), 3);
-    assert!(base.extend(vec![Type::new("y", vec![Field::new("z", Shape::Struct(TypeId(9)))])]).is_err());
+fn a_type_may_refer_to_itself_but_not_to_a_missing_type() {
+    let build = |target| {
+        let fields = vec![Field::new("next", Shape::Struct(TypeId(target)))];
+        TypeTable::build(vec![Type { name: "x.Link".into(), fields, ..Type::default() }])
+    };
+    assert_eq!(build(0).unwrap().id("x.Link"), Some(TypeId(0)));
+    assert!(build(1).is_err());
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a node with its anchor and tag. `depth` is the number of enclosing collections.
-    fn parse_node(&mut self, place: Context, depth: usize) -> Result<Node, Error> {
+    fn parse_node(&mut self, context: Context, depth: usize) -> Result<Node, Error> {
         let (first, start) = self.tokens.peek()?;
         if let Token::Alias(name) = *first {
             self.tokens.take()?;
@@ -143,7 +143,7 @@ impl<'t> Parser<'t> {
             self.anchors.insert(name, None);
         }
         let (bytes_before, deepest_before) = (self.bytes, std::mem::replace(&mut self.deepest, depth));
-        let content = match self.parse_content(place, depth)? {
+        let content = match self.parse_content(context, depth)? {
             Some(content) => content,
             None if anchor.is_some() || tag.is_some() => Node::empty(start).content,
             None => return Err(self.tokens.peek()?.1.error("did not find expected node content")),
@@ -208,9 +208,9 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a scalar or collection. Returns None if the next token starts neither.
-    fn parse_content(&mut self, place: Context, depth: usize) -> Result<Option<Content>, Error> {
+    fn parse_content(&mut self, context: Context, depth: usize) -> Result<Option<Content>, Error> {
         let opening = match self.tokens.peek()?.0 {
-            Token::Item if place == Context::Entry => Token::Item,
+            Token::Item if context == Context::Entry => Token::Item,
             Token::BlockSequence | Token::BlockMapping | Token::Open(_) | Token::Scalar { .. } => self.tokens.take()?.0,
             _ => return Ok(None),
         };
@@ -229,14 +229,14 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the node after the indicator at `mark`. Returns an empty node if it is omitted.
-    fn parse_optional_node(&mut self, place: Context, mark: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_optional_node(&mut self, context: Context, mark: Mark, depth: usize) -> Result<Node, Error> {
         let absent = match self.tokens.peek()?.0 {
-            Token::Value | Token::Key | Token::BlockEnd => place != Context::Flow,
-            Token::Item => place == Context::Block,
-            Token::Comma | Token::Close(_) => place == Context::Flow,
+            Token::Value | Token::Key | Token::BlockEnd => context != Context::Flow,
+            Token::Item => context == Context::Block,
+            Token::Comma | Token::Close(_) => context == Context::Flow,
             _ => false,
         };
-        if absent { Ok(self.empty_node(mark)) } else { self.parse_node(place, depth) }
+        if absent { Ok(self.empty_node(mark)) } else { self.parse_node(context, depth) }
     }
 
     fn empty_node(&mut self, mark: Mark) -> Node {
@@ -269,14 +269,14 @@ impl<'t> Parser<'t> {
         Ok(Content::Mapping(entries.into()))
     }
 
-    fn parse_entry(&mut self, place: Context, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
-        let key = self.parse_optional_node(place, mark, depth)?;
-        Ok((key, self.parse_value(place, mark, depth)?))
+    fn parse_entry(&mut self, context: Context, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
+        let key = self.parse_optional_node(context, mark, depth)?;
+        Ok((key, self.parse_value(context, mark, depth)?))
     }
 
-    fn parse_value(&mut self, place: Context, key: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_value(&mut self, context: Context, key: Mark, depth: usize) -> Result<Node, Error> {
         match self.tokens.take_if(&Token::Value)? {
-            Some(colon) => self.parse_optional_node(place, colon, depth),
+            Some(colon) => self.parse_optional_node(context, colon, depth),
             None => Ok(self.empty_node(key)),
         }
     }

@@ -247,10 +247,11 @@ fn allowed_styles(s: &str) -> (bool, bool, bool) {
 
 fn write_string(s: &str, indent: usize, key: bool, out: &mut String) {
     let (plain, single, literal) = allowed_styles(s);
-    let known = !matches!(resolve_plain_scalar(s), Ok(Value::Str(_))) || s == "<<" || is_base60(s) || is_timestamp(s);
+    let is_ambiguous =
+        !matches!(resolve_plain_scalar(s), Ok(Value::Str(_))) || s == "<<" || is_base60(s) || is_timestamp(s);
     if s.contains('\n') {
         if literal && !key { write_literal_block(s, indent, out) } else { write_double_quoted(s, indent, key, out) }
-    } else if known {
+    } else if is_ambiguous {
         write_double_quoted(s, indent, key, out);
     } else if plain {
         write_folded(s, indent, key, false, out);

@@ -9,19 +9,19 @@ impl<'a> Evaluator<'a, '_> {
     pub(super) fn run_loop(&mut self, part: &'a Loop) -> Result<Val<'a>> {
         let range = self.eval(&part.range)?;
         let outside = self.variables.len();
-        let mut found = Accumulator::default();
+        let mut result = Accumulator::default();
         let mut left = range.size().unwrap_or(0);
         let mut step = |run: &mut Self, first: Val<'a>, second: Option<Val<'a>>| {
             left = left.saturating_sub(1);
             run.variables.push(first);
             run.variables.extend(second);
-            let done = run.run_iteration(part, &mut found);
+            let done = run.run_iteration(part, &mut result);
             run.variables.truncate(outside);
             // A loop that stops before its last element pays for one more test of its condition.
             if done? && left > 0 {
                 run.charge(part.kind.condition_cost())?;
             }
-            Ok(found.decided)
+            Ok(result.decided)
         };
         match &range {
             Val::List(list) => {
@@ -45,18 +45,18 @@ impl<'a> Evaluator<'a, '_> {
             other => return eval_error(format!("got '{}', expected iterable type", go_type_name(other))),
         }
         self.charge(if part.kind == LoopKind::ExistsOne { 2 } else { 1 })?;
-        found.finish(part.kind)
+        result.finish(part.kind)
     }
 
     /// Runs one iteration and returns whether it decides the result. Costs follow the macro's expansion (`ast::Fold`),
     /// in which an error is stored in the accumulator and the loop continues.
-    fn run_iteration(&mut self, part: &'a Loop, found: &mut Accumulator<'a>) -> Result<bool> {
+    fn run_iteration(&mut self, part: &'a Loop, result: &mut Accumulator<'a>) -> Result<bool> {
         if let Some(filter) = &part.filter {
             match self.try_eval(filter)?.and_then(to_bool) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(fault) => {
-                    found.error = Some(fault);
+                    result.error = Some(fault);
                     return Ok(false);
                 }
             }
@@ -67,42 +67,42 @@ impl<'a> Evaluator<'a, '_> {
         let outcome = match part.kind {
             LoopKind::All | LoopKind::Exists => {
                 self.charge(1)?;
-                value.and_then(to_bool).map(|b| found.decided = b == (part.kind == LoopKind::Exists))
+                value.and_then(to_bool).map(|b| result.decided = b == (part.kind == LoopKind::Exists))
             }
             LoopKind::ExistsOne => match value.and_then(to_bool) {
                 Ok(one) => {
                     self.charge(if one { 2 } else { 0 })?;
-                    found.count += u64::from(one);
+                    result.count += u64::from(one);
                     Ok(())
                 }
                 Err(fault) => {
-                    found.error = None;
+                    result.error = None;
                     Err(fault)
                 }
             },
             LoopKind::List => {
                 self.charge(2 + if matches!(part.body, Op::Constant(_)) { 0 } else { LIST_COST })?;
-                value.map(|value| found.list.push(value))
+                value.map(|value| result.list.push(value))
             }
             LoopKind::Map => {
                 self.charge(3)?;
                 let key = self.variables.iter().rev().nth(1).cloned().unwrap_or(Val::Null);
-                value.and_then(|value| lists::insert_new_key(&mut found.map, key, value))
+                value.and_then(|value| lists::insert_new_key(&mut result.map, key, value))
             }
             LoopKind::Entries => {
                 self.charge(2)?;
                 value.and_then(|entries| match entries {
                     Val::Map(entries) => {
-                        entries.iter().try_for_each(|(key, value)| lists::insert_new_key(&mut found.map, key, value?))
+                        entries.iter().try_for_each(|(key, value)| lists::insert_new_key(&mut result.map, key, value?))
                     }
                     _ => no_overload(),
                 })
             }
         };
         if let Err(fault) = outcome {
-            found.error = found.error.take().or(Some(fault));
+            result.error = result.error.take().or(Some(fault));
         }
-        Ok(found.decided)
+        Ok(result.decided)
     }
 }
 
