@@ -32,9 +32,7 @@ class Credentials:
     async def wait_for_renewed_tokens(self, key_id: str) -> None:
         """Wait until all running pods have tokens signed by this key. Raises AgentError on timeout."""
         end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
-        while behind := [
-            worker.pod["metadata"] for worker in self._workers.values() if self._has_stale_token(worker, key_id)
-        ]:
+        while behind := [w.pod["metadata"] for w in self._workers.values() if self._has_stale_token(w, key_id)]:
             if asyncio.get_running_loop().time() > end:
                 names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
                 raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class AgentError(Exception):
-    """The agent cannot start or continue. It has one line with the reason, and one with what to do."""
+    """The agent cannot start or continue. `hint` tells the user what to do."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(f"{message}\nhint: {hint}" if hint else message)

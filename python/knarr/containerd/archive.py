@@ -126,10 +126,8 @@ class Archive:
         if any(blob.get("size") != self.blobs[blob["digest"]].size for blob in image.blobs):
             raise self._damage_error(f"a part of {image.name} has the wrong size")
         for digest in {layer["digest"] for layer in image.layers}:
-            if (
-                self._compute_digest(self.blobs[digest], "sha512" if digest.startswith("sha512:") else "sha256")
-                != digest
-            ):
+            algorithm = "sha512" if digest.startswith("sha512:") else "sha256"
+            if self._compute_digest(self.blobs[digest], algorithm) != digest:
                 raise self._damage_error(f"{digest} has other contents")
 
     def with_new_manifest(self, image: ArchivedImage) -> ArchivedImage:

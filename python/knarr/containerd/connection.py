@@ -34,11 +34,6 @@ LEASE_SECONDS = 3600
 RELEASE_SECONDS = 120.0
 
 
-def expiry_label(seconds: int) -> str:
-    """Format the time `seconds` from now as the value of a `containerd.io/gc.expire` label."""
-    return format_time(datetime.now(UTC) + timedelta(seconds=seconds))
-
-
 class Connection:
     def __init__(self, endpoint: str = SOCKET, namespace: str = "default", snapshotter: str = "overlayfs") -> None:
         self.namespace, self.snapshotter = namespace, snapshotter
@@ -74,7 +69,7 @@ class Connection:
     async def lease(self) -> AsyncIterator[str]:
         """Protect everything created in the block from garbage collection. Anything still unreferenced when the block
         ends is deleted."""
-        expires = expiry_label(LEASE_SECONDS)
+        expires = format_time(datetime.now(UTC) + timedelta(seconds=LEASE_SECONDS))
         made = await self.leases.create(id=f"knarr-{uuid.uuid4()}", labels={"containerd.io/gc.expire": expires})
         token, succeeded = self._lease.set(made.lease.id), False
         try:

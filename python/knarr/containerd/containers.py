@@ -35,11 +35,11 @@ STREAM_BYTES_MAX = 1 << 20
 class Pipes:
     """Named pipes for a process: stdout and stderr to read from, and stdin for input that is known in advance."""
 
-    def __init__(self, given: bytes | None) -> None:
+    def __init__(self, stdin: bytes | None) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="knarr-"))
-        self._given = given
-        self.paths = {name: str(self._folder / name) for name in ("stdout", "stderr")}
-        if given is not None:
+        self._stdin = stdin
+        self.paths: dict[str, Any] = {name: str(self._folder / name) for name in ("stdout", "stderr")}
+        if stdin is not None:
             self.paths["stdin"] = str(self._folder / "stdin")
         for path in self.paths.values():
             os.mkfifo(path, 0o600)
@@ -54,11 +54,11 @@ class Pipes:
         self._transports.append(transport)
         return reader
 
-    async def feed(self) -> None:
+    async def write_stdin(self) -> None:
         """Write the input. The shim must have the pipe open."""
-        if self._given is not None:
+        if self._stdin is not None:
             with suppress(BrokenPipeError):  # the process may end without reading it
-                await asyncio.to_thread(Path(self.paths["stdin"]).write_bytes, self._given)
+                await asyncio.to_thread(Path(self.paths["stdin"]).write_bytes, self._stdin)
 
     def close(self) -> None:
         for transport in self._transports:
@@ -116,15 +116,8 @@ class Container:
         """Start the container's main process. Raises Error, for example if the program does not exist."""
         client, pipes = self._client, self._create_pipes(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
-        paths = pipes.paths
         mounts = (await client.snapshots.mounts(snapshotter=client.snapshotter, key=self.name)).mounts
-        await client.tasks.create(
-            container_id=self.name,
-            rootfs=mounts,
-            stdin=paths.get("stdin", ""),
-            stdout=paths["stdout"],
-            stderr=paths["stderr"],
-        )
+        await client.tasks.create(container_id=self.name, rootfs=mounts, **pipes.paths)
         pid = (await client.tasks.start(container_id=self.name)).pid
         self._tasks.spawn(self._write_stdin(pipes, ""), "stdin")
         return Process(client, self.name, "", pid, stdout, stderr)
@@ -138,15 +131,8 @@ class Container:
         own = self._spec["process"]
         variables = [*own["env"], *(f"{name}={value}" for name, value in (env or {}).items())]
         document = json.dumps({**own, "args": list(command), "env": variables}).encode()
-        exec_id, paths = f"exec-{uuid.uuid4()}", pipes.paths
-        await client.tasks.exec(
-            container_id=self.name,
-            exec_id=exec_id,
-            spec=any_pb2.Any(type_url=spec.PROCESS_TYPE, value=document),
-            stdin=paths.get("stdin", ""),
-            stdout=paths["stdout"],
-            stderr=paths["stderr"],
-        )
+        exec_id, process = f"exec-{uuid.uuid4()}", any_pb2.Any(type_url=spec.PROCESS_TYPE, value=document)
+        await client.tasks.exec(container_id=self.name, exec_id=exec_id, spec=process, **pipes.paths)
         pid = (await client.tasks.start(container_id=self.name, exec_id=exec_id)).pid
         self._tasks.spawn(self._write_stdin(pipes, exec_id), "stdin")
         return Process(client, self.name, exec_id, pid, stdout, stderr)
@@ -175,7 +161,7 @@ class Container:
 
     async def _write_stdin(self, pipes: Pipes, exec_id: str) -> None:
         if "stdin" in pipes.paths:
-            await pipes.feed()
+            await pipes.write_stdin()
             with suppress(Error):  # the process may have exited without reading all its input
                 await self._client.tasks.close_io(container_id=self.name, exec_id=exec_id, stdin=True)
 
@@ -191,8 +177,8 @@ async def create(
     change: Callable[[dict[str, Any]], None],
 ) -> Container:
     """See Client.container."""
-    started = spec.build_process(image.config, command, env, terminal=False)
-    document = spec.build_runtime_spec(started, f"/{client.namespace}/{name}", name, mounts, host_network)
+    process = spec.build_process(image.config, command, env)
+    document = spec.build_runtime_spec(process, f"/{client.namespace}/{name}", name, mounts, host_network)
     change(document)
     async with client.lease():
         await client.snapshots.prepare(snapshotter=client.snapshotter, key=name, parent=image.chain)

@@ -58,31 +58,33 @@ async def load(client: Connection, path: Path, progress: Callable[[int], None]) 
     archive = await asyncio.to_thread(read, path)
     with archive:
         async with client.lease():
-            sent = _BlobUploader(client, archive, progress)
+            uploader = _BlobUploader(client, archive, progress)
             for image in archive.images:
-                await _load_image(client, archive, image, sent)
+                await _load_image(client, image, uploader)
             # Name the images last, so that a failed load leaves only unreferenced blobs.
             for image in archive.images:
                 await _set_name(client, image.name, image.target)
     return [await get(client, image.name) for image in archive.images]
 
 
-async def _load_image(client: Connection, archive: Archive, image: ArchivedImage, sent: _BlobUploader) -> None:
+async def _load_image(client: Connection, image: ArchivedImage, uploader: _BlobUploader) -> None:
     """Send an image. A layer is unpacked while the next one is sent."""
     chain = chain_ids(image.diff_ids)
     try:
         async with asyncio.TaskGroup() as tasks:
             below: asyncio.Task[None] | None = None
             for number, layer in enumerate(image.layers):
-                await sent.blob(layer, {})
-                below = tasks.create_task(_unpack_layer(client, layer, image.diff_ids[number], chain, number, below))
+                await uploader.upload(layer, {})
+                below = tasks.create_task(
+                    _unpack_layer(client, layer, image.diff_ids[number], chain[: number + 1], below)
+                )
     except ExceptionGroup as group:  # report the first error, which cancelled the other tasks
         raise group.exceptions[0] from None
-    await sent.blob(image.config, {f"{SNAPSHOT}.{client.snapshotter}": chain[-1]} if chain else {})
+    await uploader.upload(image.config, {f"{SNAPSHOT}.{client.snapshotter}": chain[-1]} if chain else {})
     references = {f"{CONTENT}.l.{number}": layer["digest"] for number, layer in enumerate(image.layers)}
-    await sent.blob(image.manifest, {f"{CONTENT}.config": image.config["digest"], **references})
+    await uploader.upload(image.manifest, {f"{CONTENT}.config": image.config["digest"], **references})
     for child, index in pairwise(reversed(image.documents)):
-        await sent.blob(index, {f"{CONTENT}.m.0": child["digest"]})
+        await uploader.upload(index, {f"{CONTENT}.m.0": child["digest"]})
 
 
 class _BlobUploader:
@@ -93,7 +95,7 @@ class _BlobUploader:
         self._count = 0
         self._sent: set[str] = set()
 
-    async def blob(self, descriptor: Descriptor, labels: Mapping[str, str]) -> None:
+    async def upload(self, descriptor: Descriptor, labels: Mapping[str, str]) -> None:
         digest = descriptor["digest"]
         if digest in self._sent:
             return
@@ -142,23 +144,18 @@ class _BlobUploader:
 
 
 async def _unpack_layer(
-    client: Connection,
-    layer: Descriptor,
-    diff_id: str,
-    chain: Sequence[str],
-    number: int,
-    below: asyncio.Task[None] | None,
+    client: Connection, layer: Descriptor, diff_id: str, chain: Sequence[str], below: asyncio.Task[None] | None
 ) -> None:
-    """Unpack a layer on top of those below, unless containerd has that snapshot."""
+    """Unpack a layer, unless containerd has its snapshot. `chain` has the chain IDs up to this layer."""
     if below is not None:
         await below
-    name, where = chain[number], client.snapshotter
+    name, where = chain[-1], client.snapshotter
     try:
         await client.snapshots.stat(snapshotter=where, key=name)
         return
     except NotFound:
         key = f"extract-{uuid.uuid4()} {name}"
-    parent = chain[number - 1] if number else ""
+    parent = chain[-2] if len(chain) > 1 else ""
     mounts = (await client.snapshots.prepare(snapshotter=where, key=key, parent=parent)).mounts
     try:
         applied = (await client.diff.apply(diff=_to_proto_descriptor(layer), mounts=mounts)).applied

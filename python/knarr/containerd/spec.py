@@ -35,7 +35,7 @@ MASKED = ("acpi", "kcore", "keys", "latency_stats", "timer_list", "timer_stats",
 READONLY = ("bus", "fs", "irq", "sys", "sysrq-trigger")
 
 
-def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str, str], terminal: bool) -> Any:
+def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str, str]) -> Any:
     """Build the `process` section from an image's configuration. `command` overrides the image's command. Raises
     ValueError if the user is not numeric, because only the container's /etc/passwd could resolve the name."""
     arguments = list(command) or [*(config.get("Entrypoint") or ()), *(config.get("Cmd") or ())]
@@ -46,7 +46,7 @@ def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mappin
     variables = [line for line in config.get("Env") or (PATH,) if line.partition("=")[0] not in own]
     capabilities = {kind: CAPABILITIES for kind in ("bounding", "effective", "permitted")}
     return {
-        "terminal": terminal,
+        "terminal": False,
         "user": {"uid": int(user), "gid": int(group or 0)},
         "args": arguments,
         "env": [*variables, *(f"{name}={value}" for name, value in env.items())],
@@ -57,14 +57,14 @@ def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mappin
     }
 
 
-def build_runtime_spec(started: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
-    """Build the runtime specification. `started` is its `process` section; `binds` maps container to host paths."""
+def build_runtime_spec(process: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
+    """Build the runtime specification. `binds` maps container to host paths."""
     namespaces = ["pid", "ipc", "uts", "mount", *(() if host_network else ("network",))]
     if host_network:
         binds = {"/etc/hosts": "/etc/hosts", "/etc/resolv.conf": "/etc/resolv.conf", **binds}
     return {
         "ociVersion": "1.0.2",
-        "process": started,
+        "process": process,
         "root": {"path": "rootfs"},
         "hostname": hostname,
         "mounts": [

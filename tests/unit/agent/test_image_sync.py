@@ -16,7 +16,7 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr.agent import AgentError
 from knarr.agent.images.store import DockerStore
-from knarr.agent.images.sync import Entry, LoadedImages, LocalImages, entries, node_server_url, verify
+from knarr.agent.images.sync import Entry, LoadedImages, entries, node_server_url, read_local_images, verify
 from knarr.agent.images.sync_status import transfers_of
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
@@ -136,13 +136,13 @@ async def test_a_download_ends_when_it_is_far_larger_than_its_image(tmp_path, mo
 
 def test_a_node_knows_the_images_that_an_earlier_version_wrote_down(tmp_path: Path) -> None:
     path = tmp_path / "known.json"
-    assert LocalImages.read(path) == {}
+    assert read_local_images(path) == {}
     path.write_text("")  # after a power cut
-    assert LocalImages.read(path) == {}
+    assert read_local_images(path) == {}
     path.write_text('["a:1"]')
-    assert LocalImages.read(path) == {"a:1": ("", "")}
+    assert read_local_images(path) == {"a:1": ("", "")}
     path.write_text('{"a:1": ["sha256:1", "sha256:2"]}')
-    assert LocalImages.read(path) == {"a:1": ("sha256:1", "sha256:2")}
+    assert read_local_images(path) == {"a:1": ("sha256:1", "sha256:2")}
 
 
 async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(

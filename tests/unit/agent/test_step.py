@@ -427,7 +427,7 @@ def test_every_pod_comes_to_rest_where_its_spec_says(subject: dict[str, Any], co
     world.run()
     policy = subject["spec"]["restartPolicy"]
     phase = world.pod["status"]["phase"]
-    running = [c["name"] for c in subject["spec"]["containers"] if world.observed.running(c["name"])]
+    running = [c["name"] for c in subject["spec"]["containers"] if c["name"] in dict(world.observed.all_running())]
     if policy == "Always":
         assert phase == "Running" and len(running) == len(subject["spec"]["containers"])
     if not running:

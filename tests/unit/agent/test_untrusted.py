@@ -269,5 +269,5 @@ async def test_docker_passes_on_output_that_quotes_its_own_error() -> None:
     opened = {name: AsyncMock(headers={"streamtype": name}) for name in ("error", "stdout")}
     session = Mock(opened=AsyncMock(**{"get.side_effect": opened.values()}))
     process = streams.Process(Mock(output=output), AsyncMock(), AsyncMock(return_value=0))
-    await streams.run_command(session, set(opened), False, AsyncMock(return_value=process))
+    await streams.run_command(set(opened), False, AsyncMock(return_value=process), session)
     assert [call.args[0] for call in opened["stdout"].write.await_args_list] == pieces

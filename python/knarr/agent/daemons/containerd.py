@@ -19,6 +19,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from knarr.containerd import Client, Error
@@ -30,6 +31,7 @@ from knarr.kits.tasks import report_healthy, supervise
 
 from ..config import AgentConfig
 from ..errors import AgentError
+from ..host.files import read_or_empty
 from ..host.mounts import mount_points
 from ..host.paths import cni_bin_dir
 from ..runtime import RuntimeCallError
@@ -129,7 +131,7 @@ class Containerd:
         """The running shims of this containerd, each with the id of its sandbox."""
         found = []
         for process in find_by_arguments(b"-address", os.fsencode(self.socket)):
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
                 program, *arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
                 if os.path.basename(program).startswith(b"containerd-shim"):
                     found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
@@ -139,11 +141,11 @@ class Containerd:
         """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
         in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
         if in_use:
-            self._systemd_cgroup = "SystemdCgroup = true" in _read_text_or_empty(self.config_file)
+            self._systemd_cgroup = "SystemdCgroup = true" in read_or_empty(self.config_file)
         else:
             self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
         record = self.dir / "boot-id"
-        if _read_text_or_empty(record) != boot_id():
+        if read_or_empty(record) != boot_id():
             if not in_use:
                 self._clear_state()
             self.dir.mkdir(parents=True, exist_ok=True)
@@ -190,8 +192,7 @@ class Containerd:
                 # Drop NOTIFY_SOCKET, or systemd would take containerd's notifications for knarr's.
                 env={name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"},
                 start_new_session=True,
-                # The root folder of a container is created with this umask. With a stricter one, only root could enter
-                # it.
+                # Containers' root directories get this umask. A stricter value would lock out users other than root.
                 umask=0o022,
             )
         # The Popen object is not kept: `Process` reaps the process, and it may outlive this program.
@@ -208,7 +209,7 @@ class Containerd:
             raise AgentError(error.message, self._log_hint()) from None
 
     async def _ensure_sandbox_image(self) -> None:
-        """Make sure that the sandbox image exists; no registry has knarr's own. Raises AgentError."""
+        """Load the sandbox image if it is missing, since no registry has it. Raises AgentError."""
         runtime = CriRuntime(self.endpoint)
         try:
             found = await runtime.image(self._config.sandbox_image)
@@ -217,9 +218,7 @@ class Containerd:
         finally:
             await runtime.close()
         if found is None:
-            with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
-                archive = Path(scratch) / "pause.tar"
-                pause_archive(self._config.sandbox_image).write(archive)
+            with pause_archive_file(self._config.sandbox_image) as archive:
                 try:
                     async with asyncio.timeout(CALL_SECONDS):
                         await load_images(self.endpoint, archive, snapshotter(self.dir))
@@ -228,11 +227,11 @@ class Containerd:
             await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
     def _log_hint(self) -> str:
-        lines = _read_text_or_empty(self.dir / "containerd.log").splitlines()
-        worst = [
+        lines = read_or_empty(self.dir / "containerd.log").splitlines()
+        errors = [
             line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")
         ]
-        return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {worst[-1]}" if worst else "")
+        return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {errors[-1]}" if errors else "")
 
     def render(self) -> str:
         """config.toml, version 2, which containerd 1.5 to 2.x read."""
@@ -284,10 +283,6 @@ class Containerd:
         return "\n".join(lines) + "\n"
 
 
-def _read_text_or_empty(path: Path) -> str:
-    return path.read_text(errors="replace") if path.exists() else ""
-
-
 def has_capability(number: int) -> bool:
     """Whether this process has the capability (effective set)."""
     for line in Path("/proc/self/status").read_text().splitlines():
@@ -317,6 +312,13 @@ def pause_archive(name: str) -> Archive:
     layer = archive.layer(lambda tar: add_file(tar, "pause", PAUSE))
     archive.image(name, [layer], Entrypoint=["/pause"], User="65535:65535")
     return archive
+
+
+@contextlib.contextmanager
+def pause_archive_file(name: str) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
+        pause_archive(name).write(path := Path(scratch) / "pause.tar")
+        yield path
 
 
 def import_images(endpoint: str, archive: Path) -> None:

@@ -1,10 +1,8 @@
-"""The Docker Engine of this machine as a node's runtime. The Engine is not knarr's: it is neither started, stopped nor
-configured."""
+"""Connects a node to the host's Docker Engine, which knarr never starts, stops or configures."""
 
 from __future__ import annotations
 
 import asyncio
-import tempfile
 from pathlib import Path
 
 from ..config import AgentConfig
@@ -18,7 +16,7 @@ from ..runtime.docker.convert import KIND, Machine
 from ..runtime.docker.engine import SOCKET, Engine
 from ..runtime.docker.plugins import Plugins
 from ..runtime.docker.runtime import DockerRuntime
-from .containerd import CAP_SYS_RESOURCE, has_capability, pause_archive
+from .containerd import CAP_SYS_RESOURCE, has_capability, pause_archive_file
 
 START_SECONDS = 30.0
 """How long an Engine may take to open its socket."""
@@ -54,9 +52,7 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
         if await runtime.image(config.sandbox_image) is None:
             store = DockerStore(Engine(config.docker_endpoint))
             try:
-                with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
-                    archive = Path(scratch) / "pause.tar"
-                    pause_archive(config.sandbox_image).write(archive)
+                with pause_archive_file(config.sandbox_image) as archive:
                     await store.load(archive)
             finally:
                 await store.close()
@@ -70,8 +66,7 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
 
 
 def remove_orphaned_containers(instance: str) -> None:
-    """Remove the containers of a node whose data was deleted, if there is a Docker here. Blocks. Raises
-    RuntimeCallError."""
+    """Remove the Docker containers of a node whose data was deleted. Blocks. Raises RuntimeCallError."""
     if Path(SOCKET.removeprefix("unix://")).is_socket():
         asyncio.run(_remove_orphaned_containers(instance))
 

@@ -18,6 +18,7 @@ import os
 import signal
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -26,6 +27,7 @@ from .. import metrics
 from ..pods.resources import cpu_weight
 from ..runtime import CgroupDriver, Limits
 from . import disk_io, slices
+from .files import read_or_empty
 
 log = logging.getLogger(__name__)
 
@@ -142,9 +144,8 @@ class Cgroups:
             if controller == "cpuset":
                 self._inherit_cpuset(folder)
             for name, value in self._limit_settings(controller, limits, pids):
-                _write_setting(
-                    folder / name, value, required=name in LIMIT_FILES and not value.startswith(("max", "-1"))
-                )
+                sets_limit = name in LIMIT_FILES and not value.startswith(("max", "-1"))
+                _write_setting(folder / name, value, required=sets_limit)
 
     def _limit_settings(self, controller: str, limits: Limits, pids: int | None) -> Iterator[tuple[str, str]]:
         period = limits.cpu_period or 100_000
@@ -176,7 +177,7 @@ class Cgroups:
                     _write_setting(group / name, (group.parent / name).read_text().strip())
 
     def remove(self, path: str, kill: bool = False) -> None:
-        """Remove the group and those inside. kill: end what still runs in it (a process that left its container).
+        """Remove the group and its children. `kill` first kills processes that have outlived their container.
         Raises OSError if systemd cannot stop a slice."""
         folders = [folder for _, folder in self._controller_directories(path)]
         groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
@@ -221,17 +222,15 @@ class Cgroups:
     def counters(self, path: str) -> CgroupCounters:
         """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
         path = self._container_path(path)
+        folder = self._directory("memory", path)
+        cpu, memory = _read_counters(self._directory("cpu", path) / "cpu.stat"), _read_counters(folder / "memory.stat")
         if self.unified:
-            folder = self.root / path.lstrip("/")
-            cpu, memory = _read_counters(folder / "cpu.stat"), _read_counters(folder / "memory.stat")
             throttled = cpu.get("throttled_usec", 0) * 1000
             used = _read_number(folder / "memory.current")
             swap = _read_number(file) if (file := folder / "memory.swap.current").exists() else None
         else:
-            cpu = _read_counters(self.root / "cpu" / path.lstrip("/") / "cpu.stat")
-            memory = _read_counters(self.root / "memory" / path.lstrip("/") / "memory.stat")
             throttled = cpu.get("throttled_time", 0)
-            used = _read_number(self.root / "memory" / path.lstrip("/") / "memory.usage_in_bytes")
+            used = _read_number(folder / "memory.usage_in_bytes")
             swap = memory.get("total_swap")
         return CgroupCounters(
             memory=used,
@@ -261,7 +260,7 @@ class Cgroups:
         try:
             pid = (folder / "cgroup.procs").read_text().split()[0]
             return interfaces(Path(f"/proc/{pid}/net/dev").read_text(errors="replace"))
-        except (OSError, IndexError):  # it has ended
+        except (OSError, IndexError):  # The container has exited.
             return []
 
 
@@ -278,17 +277,11 @@ def interfaces(text: str) -> list[InterfaceCounters]:
 
 def _read_counters(path: Path) -> dict[str, int]:
     """Parse a file whose lines have a name and a number."""
-    try:
-        return {name: int(value) for name, value in (line.split() for line in path.read_text().splitlines())}
-    except OSError:
-        return {}
+    return {name: int(value) for name, value in map(str.split, read_or_empty(path).splitlines())}
 
 
 def _read_number(path: Path) -> int:
-    try:
-        return int(path.read_text())
-    except OSError:
-        return 0
+    return int(read_or_empty(path) or 0)
 
 
 def _write_setting(path: Path, value: str, required: bool = False) -> None:
@@ -301,18 +294,13 @@ def _write_setting(path: Path, value: str, required: bool = False) -> None:
 
 
 def _read_pids(group: Path) -> list[int]:
-    try:
-        return [int(line) for line in (group / "cgroup.procs").read_text().split()]
-    except OSError:
-        return []
+    return [int(line) for line in read_or_empty(group / "cgroup.procs").split()]
 
 
 def _kill_processes(group: Path) -> None:
     for pid in _read_pids(group):
-        try:
+        with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
-        except ProcessLookupError:
-            continue
 
 
 def _remove_group(group: Path, kill: bool) -> None:

@@ -19,22 +19,19 @@ CONFLIST = "10-knarr.conflist"
 
 
 def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> dict[str, object]:
-    """Build the CNI configuration, named after the bridge. The plugins mark their rules with this name, so
-    that they differ from the rules of another bridge's pods. hairpin: a pod can reach itself through its Service.
-    forceAddress: the bridge follows when the node gets another range. mtu: that of the pods' links, or 0 for the
-    kernel's default."""
+    """Build the CNI configuration. An `mtu` of 0 leaves the kernel's default."""
     return {
         "cniVersion": host_ports.CNI_VERSION,
-        "name": bridge,
+        "name": bridge,  # The plugins mark their rules with this name, so each bridge has its own.
         "plugins": [
             {
                 "type": "bridge",
                 "bridge": bridge,
                 "isGateway": True,
                 "isDefaultGateway": True,
-                "forceAddress": True,
+                "forceAddress": True,  # The bridge's address changes when the node gets another range.
                 **({"mtu": mtu} if mtu else {}),
-                "hairpinMode": True,
+                "hairpinMode": True,  # A pod can reach itself through its Service.
                 "ipam": {
                     "type": "host-local",
                     "dataDir": str(ipam_dir),

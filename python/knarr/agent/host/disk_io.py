@@ -9,14 +9,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from .files import read_or_empty
+
 DISKSTATS: Final = Path("/proc/diskstats")
 _SECTOR_BYTES: Final = 512
 
 
 class DiskIo(NamedTuple):
-    """The I/O counters of a block device. number: its MAJOR:MINOR."""
+    """The I/O counters of a block device."""
 
-    number: str
+    number: str  # MAJOR:MINOR
     reads: int
     reads_bytes: int
     writes: int
@@ -56,7 +58,4 @@ def read_cgroup_io(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
 
 
 def _read_rows(path: Path) -> Iterator[list[str]]:
-    try:
-        return (line.split() for line in path.read_text().splitlines() if line)
-    except OSError:
-        return iter(())
+    return (line.split() for line in read_or_empty(path).splitlines() if line)

@@ -42,16 +42,16 @@ NAME_BYTES_MAX = 255
 
 def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
     """Map each mount point to its source directory."""
-    places = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
+    sources = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
     if config.own_network:
-        places[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
-        places[Path("/opt/cni/bin")] = Path(cni_bin_dir(config.cni_bin_dirs))
-    return {place: folder for place, folder in places.items() if place != folder}
+        sources[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
+        sources[Path("/opt/cni/bin")] = Path(cni_bin_dir(config.cni_bin_dirs))
+    return {target: folder for target, folder in sources.items() if target != folder}
 
 
-def has_no_files(place: Path) -> bool:
+def has_no_files(target: Path) -> bool:
     """Whether the folder has no files. Empty folders and dead links may be left from before a reboot."""
-    return not place.exists() or (place.is_dir() and all(p.is_dir() or not p.exists() for p in place.rglob("*")))
+    return not target.exists() or (target.is_dir() and all(p.is_dir() or not p.exists() for p in target.rglob("*")))
 
 
 def is_owner(config: AgentConfig) -> bool:
@@ -78,32 +78,32 @@ def make(config: AgentConfig) -> None:
             "host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{OWNER_FILE}"}
         )
         return
-    foreign = [place for place in MOUNT_POINTS if not has_no_files(place) or mounts.mount_points(place)]
-    FOREIGN_PATHS_FILE.write_text("".join(f"{place}\n" for place in foreign))
+    foreign = [target for target in MOUNT_POINTS if not has_no_files(target) or mounts.mount_points(target)]
+    FOREIGN_PATHS_FILE.write_text("".join(f"{target}\n" for target in foreign))
     write_atomic(OWNER_FILE, bytes(config.data_dir))
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
         folder.mkdir(parents=True, exist_ok=True)
     if KUBELET / "pods" not in foreign:
         _make_shared(KUBELET)
-    for place, folder in bind_mounts(config).items():
-        if place in foreign:
-            log.warning("host path left alone, it is somebody else's", extra={"path": place})
+    for target, folder in bind_mounts(config).items():
+        if target in foreign:
+            log.warning("host path left alone, it is somebody else's", extra={"path": target})
             continue
-        place.mkdir(parents=True, exist_ok=True)
+        target.mkdir(parents=True, exist_ok=True)
         folder.mkdir(parents=True, exist_ok=True)
-        mounts.mount(str(folder), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
-        if place.parent == KUBELET:
-            _make_shared(place)
+        mounts.mount(str(folder), str(target), flags=mounts.MS_BIND | mounts.MS_REC)
+        if target.parent == KUBELET:
+            _make_shared(target)
 
 
-def _make_shared(place: Path) -> None:
+def _make_shared(target: Path) -> None:
     """Make the mount shared, so that CSI drivers can mount from their containers. Only systemd does so by default."""
-    if mounts.is_shared(place):
+    if mounts.is_shared(target):
         return
-    if not mounts.is_mounted(place):
+    if not mounts.is_mounted(target):
         SHARED_MARKER.touch()
-        mounts.mount(str(place), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
-    mounts.mount("none", str(place), flags=mounts.MS_SHARED)
+        mounts.mount(str(target), str(target), flags=mounts.MS_BIND | mounts.MS_REC)
+    mounts.mount("none", str(target), flags=mounts.MS_SHARED)
 
 
 def remove(config: AgentConfig) -> None:
@@ -115,11 +115,11 @@ def remove(config: AgentConfig) -> None:
         mounts.unmount(str(KUBELET))
     SHARED_MARKER.unlink(missing_ok=True)
     # Try all mount points, because the configuration may have changed.
-    for place in (place for place in MOUNT_POINTS if str(place) not in foreign):
-        if str(place) in mounts.mount_points(place):
-            mounts.unmount_below(place)
+    for target in (target for target in MOUNT_POINTS if str(target) not in foreign):
+        if str(target) in mounts.mount_points(target):
+            mounts.unmount_below(target)
         with contextlib.suppress(OSError):  # It is missing, or another program has files in it.
-            place.rmdir()
+            target.rmdir()
     for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
         if link.is_symlink() and not link.exists():  # Our links dangle once the mount is gone.
             link.unlink()
@@ -143,10 +143,10 @@ def sync_log_links(links: Mapping[str, str]) -> None:
     """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
     if not LINKS.is_dir():
         return
-    there = {path.name for path in LINKS.iterdir()}
+    existing = {path.name for path in LINKS.iterdir()}
     directories = {Path(target).parent for target in links.values()}
-    for path in (LINKS / name for name in there - links.keys()):
+    for path in (LINKS / name for name in existing - links.keys()):
         if path.is_symlink() and (not path.exists() or path.readlink().parent in directories):
             path.unlink(missing_ok=True)
-    for name in links.keys() - there:
+    for name in links.keys() - existing:
         (LINKS / name).symlink_to(links[name])

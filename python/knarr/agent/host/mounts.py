@@ -22,8 +22,8 @@ _OCTAL = re.compile(r"\\([0-7]{3})")
 
 def mount(source: str, target: str, kind: str = "", flags: int = 0, data: str = "") -> None:
     """Call mount(2). Raises OSError."""
-    arguments = (os.fsencode(source), os.fsencode(target), kind.encode() or None, flags, data.encode() or None)
-    if _libc.mount(arguments[0], arguments[1], arguments[2], ctypes.c_ulong(flags), arguments[4]) != 0:
+    paths = os.fsencode(source), os.fsencode(target)
+    if _libc.mount(*paths, kind.encode() or None, ctypes.c_ulong(flags), data.encode() or None) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), target)
 
@@ -39,8 +39,7 @@ def mount_tmpfs(target: Path, *options: str) -> None:
 
 
 def unmount(target: str) -> None:
-    """Lazy unmount: a busy mount disappears from the tree now, and is freed when its last user has gone. Raises
-    OSError."""
+    """Unmount lazily: a busy mount disappears now, and is freed when its last user has gone. Raises OSError."""
     if _libc.umount2(os.fsencode(target), MNT_DETACH | UMOUNT_NOFOLLOW) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), target)

@@ -1,5 +1,4 @@
-"""The paths of the machine that the agent needs. This module is small, because the supervisor uses it before it
-starts an agent."""
+"""Finds the CNI plugins. The supervisor uses this module too, so it imports nothing heavy."""
 
 from __future__ import annotations
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..pods.podspec import parse_resolv_conf
+from .files import read_or_empty
 
 HOST = Path("/etc/resolv.conf")
 RESOLVED_UPSTREAMS = Path("/run/systemd/resolve/resolv.conf")
@@ -14,17 +15,10 @@ RESOLVED_STUBS = {"127.0.0.53", "127.0.0.54"}
 def read_resolv_conf(path: Path) -> str:
     """Return the file's text, or "" if it is missing. If the host's file lists only systemd-resolved's stub, which
     pods cannot reach, return the file with the upstream servers instead, as kubeadm does."""
-    text = _read(path)
+    text = read_or_empty(path)
     servers = set(parse_resolv_conf(text)[0])
     if path == HOST and servers and servers <= RESOLVED_STUBS:
-        upstreams = _read(RESOLVED_UPSTREAMS)
+        upstreams = read_or_empty(RESOLVED_UPSTREAMS)
         if parse_resolv_conf(upstreams)[0]:
             return upstreams
     return text
-
-
-def _read(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace")
-    except OSError:
-        return ""

@@ -15,7 +15,6 @@ from typing import Any
 from knarr.kits.shares import TENANT, FairSlots
 from knarr.kits.text.image_references import is_reference
 
-from ..pods.observed import CrashBackoff
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
 from .pull_secrets import TooManyLogins, credentials, registry_of
 from .registries import Registries
@@ -30,7 +29,7 @@ RecordEvent = Callable[[str, str, str], None]
 
 
 class ImageError(Exception):
-    """The image is not available now. retry_at: wall seconds."""
+    """The image is not available now. `retry_at` is a Unix time."""
 
     def __init__(self, reason: str, message: str, retry_at: float) -> None:
         super().__init__(message)
@@ -73,12 +72,13 @@ class _Pull:
 
 @dataclass
 class _Failure:
-    backoff: CrashBackoff
+    delay: float
+    retry_at: float
     error: str
 
 
 class ImagePuller:
-    """Shared by all pods of the node. A namespace's concurrent pulls of an image with the same logins are combined;
+    """Pulls images for all pods. A namespace's concurrent pulls of an image with the same logins are combined;
     the back-off is per pod and image."""
 
     def __init__(
@@ -101,33 +101,33 @@ class ImagePuller:
         record_event: RecordEvent,
     ) -> tuple[str, Image | None]:
         """Pull the image if necessary, and return its reference and its details. Raises ImageError."""
-        asked = container.get("image", "")
+
+        def failure(reason: str, message: str, event_reason: str = "InspectFailed") -> ImageError:
+            record_event("Warning", event_reason, message)
+            return ImageError(reason, message, self._clock() + BACKOFF_FIRST)
+
+        name = container.get("image", "")
         try:
-            reference = with_default_tag(asked)
+            reference = with_default_tag(name)
         except ValueError as error:
-            message = f'Failed to apply default image tag "{asked}": {error}'
-            record_event("Warning", "InspectFailed", message)
-            raise ImageError("InvalidImageName", message, self._clock() + BACKOFF_FIRST) from None
+            raise failure("InvalidImageName", f'Failed to apply default image tag "{name}": {error}') from None
         try:
             present = await self._runtime.image(reference)
         except RuntimeCallError as error:
-            message = f'Failed to inspect image "{asked}": {error}'
-            record_event("Warning", "InspectFailed", message)
-            raise ImageError("ImageInspectError", message, self._clock() + BACKOFF_FIRST) from None
-        policy = container.get("imagePullPolicy") or default_policy(asked)
+            raise failure("ImageInspectError", f'Failed to inspect image "{name}": {error}') from None
+        policy = container.get("imagePullPolicy") or default_policy(name)
         if policy != "Always" and present is not None:
-            record_event("Normal", "Pulled", f'Container image "{asked}" already present on machine')
+            record_event("Normal", "Pulled", f'Container image "{name}" already present on machine')
             return present.id, present
         if policy == "Never":
-            message = f'Container image "{asked}" is not present with pull policy of Never'
-            record_event("Warning", "ErrImageNeverPull", message)
-            raise ImageError("ErrImageNeverPull", message, self._clock() + BACKOFF_FIRST)
-        return await self._pull(uid, asked, reference, sandbox, secrets, record_event)
+            message = f'Container image "{name}" is not present with pull policy of Never'
+            raise failure("ErrImageNeverPull", message, "ErrImageNeverPull")
+        return await self._pull(uid, name, reference, sandbox, secrets, record_event)
 
     async def _pull(
         self,
         uid: str,
-        asked: str,
+        name: str,
         reference: str,
         sandbox: SandboxSpec,
         secrets: Sequence[Mapping[str, Any] | None],
@@ -135,12 +135,11 @@ class ImagePuller:
     ) -> tuple[str, Image | None]:
         now = self._clock()
         failed = self._failed.get((uid, reference))
-        if failed is not None and now < failed.backoff.updated + failed.backoff.delay:
-            message = f'Back-off pulling image "{asked}"'
+        if failed is not None and now < failed.retry_at:
+            message = f'Back-off pulling image "{name}"'
             record_event("Normal", "BackOff", message)
-            until = failed.backoff.updated + failed.backoff.delay
-            raise ImageError("ImagePullBackOff", f"{message}: ErrImagePull: {failed.error}", until)
-        record_event("Normal", "Pulling", f'Pulling image "{asked}"')
+            raise ImageError("ImagePullBackOff", f"{message}: ErrImagePull: {failed.error}", failed.retry_at)
+        record_event("Normal", "Pulling", f'Pulling image "{name}"')
         try:
             logins = credentials(reference, secrets)
             if self._registries is not None:
@@ -150,15 +149,15 @@ class ImagePuller:
             used = await self._pull_shared(reference, logins, sandbox)
         except (RuntimeCallError, TooManyLogins) as error:
             # The back-off is per pod, because pods may have different pull secrets.
-            record_event("Warning", "Failed", f'Failed to pull image "{asked}": {error}')
-            delay = min(failed.backoff.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
-            self._failed[uid, reference] = _Failure(CrashBackoff(delay, self._clock()), str(error))
+            record_event("Warning", "Failed", f'Failed to pull image "{name}": {error}')
+            delay = min(failed.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
+            self._failed[uid, reference] = _Failure(delay, self._clock() + delay, str(error))
             raise ImageError("ErrImagePull", str(error), self._clock() + SHOW_ERROR_SECONDS) from None
         self._failed.pop((uid, reference), None)
         image = await self._runtime.image(reference)
         took = f"{self._clock() - now:.3f}s"
         size = image.size if image is not None else 0
-        text = f'Successfully pulled image "{asked}" in {took} ({took} including waiting). Image size: {size} bytes.'
+        text = f'Successfully pulled image "{name}" in {took} ({took} including waiting). Image size: {size} bytes.'
         record_event("Normal", "Pulled", text)
         return image.id if image is not None else used, image
 

@@ -68,7 +68,7 @@ def _parse_auth_entries(name: str, content: str) -> list[tuple[str, Any]]:
 
 
 def _parse_logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Login]]:
-    """(key, login) of each well-formed entry."""
+    """Yield the normalized server and the login of each well-formed entry."""
     for server, entry in entries:
         try:
             username, password = entry.get("username") or "", entry.get("password") or ""
@@ -81,7 +81,7 @@ def _parse_logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Log
 
 
 def _decode_base64(text: str) -> str:
-    """Base64, with or without padding."""
+    """Decode base64, with or without padding."""
     return base64.b64decode(text + "==").decode(errors="replace")
 
 

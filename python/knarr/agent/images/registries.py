@@ -62,15 +62,15 @@ def read(path: Path) -> dict[str, Registry]:
     if not path.exists():
         return {}
     hint = "docs/images.md describes it"
-    doubts: list[FileError] = []  # only warnings, because released versions accept these mistakes
+    warnings: list[FileError] = []  # only warnings, because released versions accept these mistakes
     try:
-        found = _parse_registries(path.read_bytes(), lambda line, problem: doubts.append(FileError(line, problem)))
+        found = _parse_registries(path.read_bytes(), lambda line, problem: warnings.append(FileError(line, problem)))
     except OSError as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
     except FileError as error:
         raise AgentError(f"{path}, {error}", hint) from None
-    for doubt in doubts:
-        log.warning("a part of a file has no effect", extra={"path": path, "reason": doubt})
+    for warning in warnings:
+        log.warning("a part of a file has no effect", extra={"path": path, "reason": warning})
     return found
 
 
@@ -87,8 +87,8 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
         if not isinstance(fields, Fields):
             raise FileError(line, f"{name}: has no fields")
         for field, value in fields.items():
-            if wrong := _field_error(field, value):
-                raise FileError(fields.lines[field], f"{name}: {wrong}")
+            if problem := _field_error(field, value):
+                raise FileError(fields.lines[field], f"{name}: {problem}")
         if "://" in name:
             warn(line, f"{name} matches no registry; write the host without a scheme")
         if fields.get("password") and not fields.get("username"):
@@ -161,7 +161,7 @@ class Registries:
 
     def __init__(self, path: Path, hosts_dir: Path | None = None, docker: bool = False) -> None:
         self._path, self._hosts_dir, self._docker = path, hosts_dir, docker
-        self._seen: int | None = None
+        self._mtime_ns: int | None = None
         self._known: dict[str, Registry] = {}
 
     @staticmethod
@@ -174,10 +174,10 @@ class Registries:
     def load(self) -> None:
         """Read the file if it has changed, and write what the runtime needs. Raises AgentError."""
         changed = self._path.stat().st_mtime_ns if self._path.exists() else 0
-        if changed == self._seen:
+        if changed == self._mtime_ns:
             return
         self._known = read(self._path)
-        self._seen = changed
+        self._mtime_ns = changed
         if self._hosts_dir is not None:
             shutil.rmtree(self._hosts_dir, ignore_errors=True)
             for name in self._known:
@@ -211,5 +211,5 @@ def remove_docker_certificates() -> None:
     for path in DOCKER_CERTIFICATES.glob(f"*/{DOCKER_FILE}"):
         path.unlink()
         for folder in (path.parent, DOCKER_CERTIFICATES):
-            with contextlib.suppress(OSError):  # others have files there
+            with contextlib.suppress(OSError):  # Another program has files there.
                 folder.rmdir()

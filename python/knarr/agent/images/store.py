@@ -19,14 +19,13 @@ from knarr.containerd.images import tag
 from knarr.containerd.layout import repack
 
 from ..config import AgentConfig
-from ..daemons.containerd import Containerd
+from ..daemons.containerd import NAMESPACE, Containerd
 from ..errors import AgentError
-from ..runtime import RuntimeCallError
+from ..runtime import RuntimeCallError, ignore_not_found
 from ..runtime.cri import CALL_SECONDS, CriRuntime
 from ..runtime.docker import convert
 from ..runtime.docker.engine import Engine, quote_image_name
 
-NAMESPACE = "k8s.io"
 CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
 EXPORT_STALL_SECONDS = 3600.0
@@ -40,27 +39,21 @@ class ImageStore(Protocol):
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Load all images of an archive. Returns their digests by name. If it fails, nothing of them remains."""
-        ...
 
     async def present(self) -> Mapping[str, str]:
         """The digests of all images by name."""
-        ...
 
     async def image_id(self, name: str) -> str:
         """The runtime's id of an image."""
-        ...
 
     async def tag(self, name: str, new_name: str) -> None:
         """Give an image one more name."""
-        ...
 
     async def remove(self, name: str) -> None:
         """Remove an image. Containers that use it keep running."""
-        ...
 
     def export(self, name: str) -> AsyncIterator[bytes]:
         """Stream an image as an archive."""
-        ...
 
     async def close(self) -> None: ...
 
@@ -137,21 +130,13 @@ class DockerStore:
             return {tag: image.id for image in images for tag in image.tags}
 
     async def image_id(self, name: str) -> str:
-        with _convert_errors("Docker"):
-            try:
-                return str((await self._engine.call("GET", f"/images/{quote_image_name(name)}/json"))["Id"])
-            except RuntimeCallError as error:
-                if error.not_found:
-                    raise AgentError(f"Docker has no image {name}", "`docker images` shows them") from None
-                raise
+        with _convert_errors("Docker"), ignore_not_found():
+            return str((await self._engine.call("GET", f"/images/{quote_image_name(name)}/json"))["Id"])
+        raise AgentError(f"Docker has no image {name}", "`docker images` shows them")
 
     async def remove(self, name: str) -> None:
-        with _convert_errors("Docker"):
-            try:
-                await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
-            except RuntimeCallError as error:
-                if not error.not_found:
-                    raise
+        with _convert_errors("Docker"), ignore_not_found():
+            await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
 
     async def export(self, name: str) -> AsyncIterator[bytes]:
         with _convert_errors("Docker"):
@@ -188,18 +173,18 @@ async def _read_with_progress(archive: Archive, progress: Progress) -> AsyncIter
 
 
 @contextlib.asynccontextmanager
-async def _runtime_call(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
+async def _runtime_call(runtime_name: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
     """Gives calls a deadline, and converts their errors."""
     try:
-        with _convert_errors(who):
+        with _convert_errors(runtime_name):
             async with asyncio.timeout(seconds):
                 yield
     except TimeoutError:
-        raise AgentError(f"{who} did not finish within {seconds:.0f} s", "see its log") from None
+        raise AgentError(f"{runtime_name} did not finish within {seconds:.0f} s", "see its log") from None
 
 
 @contextlib.contextmanager
-def _convert_errors(who: str) -> Iterator[None]:
+def _convert_errors(runtime_name: str) -> Iterator[None]:
     """Convert the errors of containerd and Docker to AgentError."""
     try:
         yield
@@ -211,5 +196,5 @@ def _convert_errors(who: str) -> Iterator[None]:
             raise AgentError(message, "push the image to a registry") from None
         if isinstance(error, NoSpace) or "no space left on device" in str(error):
             hint = "free some space, for example with `knarr image rm NAME`"
-            raise AgentError(f"the disk of {who} is full; nothing was loaded", hint) from None
-        raise AgentError(f"{who} refuses it: {error}", "see `knarr status`") from None
+            raise AgentError(f"the disk of {runtime_name} is full; nothing was loaded", hint) from None
+        raise AgentError(f"{runtime_name} refuses it: {error}", "see `knarr status`") from None

@@ -27,7 +27,7 @@ from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
 from knarr.kits.system.paths import short_id, write_atomic
-from knarr.kits.tasks import Backoff
+from knarr.kits.tasks import Backoff, Latch
 
 from ..errors import AgentError
 from ..runtime import RuntimeCallError
@@ -88,23 +88,19 @@ def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
     return found
 
 
-class LocalImages(dict[str, tuple[str, str]]):
-    """Maps the name of each listed image on this node to its digest in the list and its id."""
+LocalImages = dict[str, tuple[str, str]]
+"""Maps the name of each listed image on this node to its digest in the list and its id."""
 
-    @staticmethod
-    def read(path: Path) -> LocalImages:
-        """Read the file. Earlier versions wrote only names."""
-        found = read_state(path) or {}
-        return LocalImages(
-            {name: ("", "") for name in found}
-            if isinstance(found, list)
-            else {k: (a, b) for k, (a, b) in found.items()}
-        )
+
+def read_local_images(path: Path) -> LocalImages:
+    found = read_state(path) or {}
+    if isinstance(found, list):  # Earlier versions wrote only names.
+        return dict.fromkeys(found, ("", ""))
+    return {name: (digest, image_id) for name, (digest, image_id) in found.items()}
 
 
 def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
-    """The name under which an archive holds this image: its own, or one of `aliases`. Raises ArchiveError if the
-    archive holds anything else.
+    """Check that the archive holds only this image, and return its name there. Raises ArchiveError.
 
     If the list has only the config digest, the manifest is unverified and could point a runtime to another image.
     The archive is then rewritten with a new manifest.
@@ -153,7 +149,7 @@ class LoadedImages:
         self._keys: Collection[str] = ()
         self._transfers = TransferReporter(client, node)
         self._exports = 0
-        self._changed = asyncio.Event()
+        self._changed = Latch()
 
     async def run(self) -> None:
         """Watch the list until cancelled."""
@@ -169,14 +165,9 @@ class LoadedImages:
             backoff = Backoff(RETRY_FIRST, RETRY_LAST)
             while True:
                 self._changed.clear()
-                whole = await self._reconcile()
-                if whole:
+                if is_complete := await self._reconcile():
                     backoff.reset()
-                try:
-                    async with asyncio.timeout(None if whole else backoff.next() * random.uniform(0.5, 1.0)):
-                        await self._changed.wait()
-                except TimeoutError:
-                    continue
+                await self._changed.wait(None if is_complete else backoff.next() * random.uniform(0.5, 1.0))
 
     async def _detect_removals(self) -> None:
         """Fetch an image again after a command such as `docker image prune` has removed it. A replaced image is
@@ -195,12 +186,11 @@ class LoadedImages:
         self._changed.set()
 
     async def _reconcile(self) -> bool:
-        """Fetch missing images and remove those that are no longer in the list. Returns False if something is left to
-        do.
+        """Fetch missing images, and remove those that are no longer listed. Returns whether all of that succeeded.
 
         An image for other nodes may be here too, if it was loaded here: they fetch it from this node.
         """
-        known = LocalImages.read(self._known)
+        known = read_local_images(self._known)
         wanted = dict(self._entries)
         self._transfers.retain(wanted)
         if not known and not wanted:
@@ -250,7 +240,7 @@ class LoadedImages:
 
     async def _report_and_save(self, known: LocalImages, here: Mapping[str, str]) -> None:
         await self._report(dict(here))
-        if known != LocalImages.read(self._known):  # Write only changes, so that a full disk does not stop transfers.
+        if known != read_local_images(self._known):  # Write only changes, so that a full disk does not stop transfers.
             await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
 
     def _report_failure(self, entry: Entry, error: str) -> None:
@@ -315,7 +305,7 @@ class LoadedImages:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
         too many nodes are being served, RuntimeCallError if the runtime fails."""
         try:
-            present, known = await self._store.present(), LocalImages.read(self._known)
+            present, known = await self._store.present(), read_local_images(self._known)
             listed = [entry for entry in self._entries.values() if entry.digest == digest]
             names = [entry.name for entry in listed if await self._is_current(entry, present, known)]
         except AgentError as error:

@@ -119,15 +119,11 @@ class DiskAccounting:
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
             paths = log_dir(facts, worker.pod), home / "volumes" / "kubernetes.io~empty-dir", home / "containers"
-            used = await _scan_as_tenant(
-                worker.namespace, lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod))))
-            )
+            scan = partial(_scan_as_tenant, worker.namespace)
+            used = await scan(lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod)))))
             if cgroups := self._cgroups:
-                group = cgroup(worker.pod, facts)
-                sizes = await _scan_as_tenant(
-                    worker.namespace, lambda: _deleted_file_sizes(cgroups.members(group), disk)
-                )
-                used += len(sizes) if inodes else sum(sizes)
+                group, count = cgroup(worker.pod, facts), len if inodes else sum
+                used += await scan(lambda: count(_deleted_file_sizes(cgroups.members(group), disk)))
             layers = [stats[key] for key in worker.containers if key in stats and has_images]
             used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]

@@ -65,7 +65,7 @@ class Housekeeper:
         self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
         self._scans: dict[str, asyncio.Task[bool | None]] = {}
-        self._collected = -math.inf
+        self._collected_at = -math.inf
         self.pressures = pressures
         for signal in (*self._thresholds, pressure.POD_LIMIT, pressure.CONTAINER_LIMIT, pressure.EMPTY_DIR_LIMIT):
             metrics.EVICTIONS.start(signal)
@@ -88,8 +88,8 @@ class Housekeeper:
         if self.pressures.observe(signals, now):
             self._node.request_update()
         self._disk.record_users(self._workers())
-        if now - self._collected >= COLLECT_SECONDS:
-            self._collected, self._futile_scan = now, None
+        if now - self._collected_at >= COLLECT_SECONDS:
+            self._collected_at, self._futile_scan = now, None
             async with self._collecting:
                 await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
@@ -205,9 +205,9 @@ class Housekeeper:
         self._disk.record_images(images, kept)
         if not wanted:
             return False
-        going = garbage_collection.select_images(images, self._images, kept, wanted, now)
+        selected = garbage_collection.select_images(images, self._images, kept, wanted, now)
         removed = []
-        for image in going:
+        for image in selected:
             name = (*image.tags, image.id)[0]
             try:
                 await self._runtime.remove_image(image.id)

@@ -49,9 +49,7 @@ class Heartbeat:
     @asynccontextmanager
     async def exclusively(self) -> AsyncIterator[None]:
         """Block all other renewals."""
-        while True:  # Poll, because a blocking acquire would stall the event loop.
-            if self._renewing.acquire(blocking=False):
-                break
+        while not self._renewing.acquire(blocking=False):  # noqa: ASYNC110  (A blocking acquire would stall the loop.)
             await asyncio.sleep(0.1)
         try:
             yield
@@ -87,7 +85,7 @@ class Heartbeat:
                 try:
                     pause = await self._renew_if_healthy(client)
                     failures, self._problem = 0, ""
-                except (NotFound, Conflict, AlreadyExists):  # somebody else has changed it
+                except (NotFound, Conflict, AlreadyExists):  # Another client has changed the Lease.
                     self._lease, pause = None, 0.2
                 except ApiError as error:
                     log.warning("could not renew the lease", extra={"error": error})
@@ -122,9 +120,9 @@ class Heartbeat:
                 body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": new, "spec": spec}
                 self._lease = await client.create(LEASES, body, LEASE_NAMESPACE)
                 return
-        # a Lease that was created when this host joined has no owner yet
+        # Add the owner if it is missing, as in a Lease that `knarr join` created.
         metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
-        if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
+        if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # The host's address may have changed.
             metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
         metadata.pop("managedFields", None)  # The server maintains it.
         body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}

@@ -1,5 +1,4 @@
-"""Removes what the CNI plugins and the container runtime leave on a machine after the last pod. `knarr down` calls
-it.
+"""Removes what the CNI plugins and the runtime leave on a host after the last pod, for `knarr down`.
 
 The plugins delete the rules of each pod, but not what the pods share: the bridge, portmap's chains, the `nat` table
 that `iptables` created for them, and libcni's cache folder. All of these are created again when needed, so empty
@@ -14,6 +13,7 @@ import logging
 import re
 import shlex
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 from knarr.network.linux.links import links
@@ -39,8 +39,7 @@ RESULTS = Path(FOLDERS[0])
 
 
 def remove(config: AgentConfig) -> None:
-    """Remove the bridge, rules and empty folders. Does nothing while pods of another node are attached to the
-    bridge."""
+    """Remove the bridge, its rules and empty directories. A bridge with another node's pods stays."""
     if config.cri_endpoint:
         return
     if remove_bridge(config.bridge):
@@ -52,10 +51,8 @@ def remove(config: AgentConfig) -> None:
         for family in ("iptables", "ip6tables"):
             remove_rules(family, config.bridge)
     for folder in FOLDERS:
-        try:
+        with suppress(OSError):  # It is missing or in use.
             Path(folder).rmdir()
-        except OSError:
-            continue  # It is missing or in use.
 
 
 def remove_bridge(name: str) -> bool:
@@ -71,8 +68,7 @@ def remove_bridge(name: str) -> bool:
 
 
 def remove_cni_results(network: str, folder: Path = RESULTS) -> None:
-    """Remove libcni's records of pods in this network whose network namespaces are gone, because nobody deleted these
-    pods."""
+    """Remove libcni's stale records of this network: those whose network namespaces are gone."""
     for path in folder.glob(f"{network}-*"):
         try:
             known = json.loads(path.read_bytes())
@@ -104,35 +100,34 @@ def remove_rules(command: str, network: str) -> None:
     kinds = {next(iter(entry)) for entry in found}
     names = [entry["chain"]["name"] for entry in found if "chain" in entry]
     if kinds <= {"metainfo", "table", "chain"} and set(names) <= set(BUILT_IN_CHAINS):
-        # if somebody has added a rule since, deleting the chains first makes the whole change fail
+        # Delete the chains first, so that the transaction fails if another program has just added a rule.
         script = "".join(f"delete chain {family} nat {name}\n" for name in names) + f"delete table {family} nat\n"
         run("nft", "-f", "-", stdin=script)
 
 
 def removal_arguments(saved: str, network: str) -> list[list[str]]:
-    """The arguments for iptables, from the output of iptables-save: first the rules, then the chains that they jumped
-    to.
+    """Turn the output of iptables-save into iptables arguments that delete the network's rules, then its chains.
 
     The plugins mark the rules of a network with the name in its CNI configuration.
     """
     mark = f'dnat name: "{network}"'
     rules = [shlex.split(line) for line in saved.splitlines() if line.startswith("-A ")]
     chains = re.findall(r"^:(\S+) ", saved, re.MULTILINE)
-    gone = {target(rule) for rule in rules if rule[1] == DNAT and any(word.startswith(mark) for word in rule)}
-    if not any(rule[1] == DNAT and target(rule) not in gone for rule in rules):
+    gone = {rule_target(rule) for rule in rules if rule[1] == DNAT and any(word.startswith(mark) for word in rule)}
+    if not any(rule[1] == DNAT and rule_target(rule) not in gone for rule in rules):
         gone |= {chain for chain in chains if chain.startswith(HOSTPORT)}
-    delete = [["-D", *rule[1:]] for rule in rules if target(rule) in gone and rule[1] not in gone]
+    delete = [["-D", *rule[1:]] for rule in rules if rule_target(rule) in gone and rule[1] not in gone]
     present = [chain for chain in chains if chain in gone]
     return delete + [["-F", chain] for chain in present] + [["-X", chain] for chain in present]
 
 
-def target(rule: list[str]) -> str:
+def rule_target(rule: list[str]) -> str:
     """The target of a rule: a chain or a verdict."""
     return rule[rule.index("-j") + 1] if "-j" in rule[:-1] else ""
 
 
 def run(*command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """The result of a command; code 127 if it is not installed, 124 if it takes too long."""
+    """Run a command. The exit code is 127 if it is not installed, and 124 after a timeout."""
     try:
         return subprocess.run(
             command, input=stdin, capture_output=True, text=True, check=False, timeout=COMMAND_SECONDS

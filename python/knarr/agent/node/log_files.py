@@ -39,7 +39,7 @@ class LogFiles:
             await asyncio.sleep(ROTATE_SECONDS)
 
     async def run_rotation(self) -> None:
-        """Each namespace has its own task, so that compressing its logs does not delay the others."""
+        """Rotate full logs, in one task per namespace, so that compressing its logs does not delay the others."""
         rounds: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:

@@ -57,7 +57,6 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
 
 
 def namespaces_on_bridge(bridge: str) -> set[str]:
-    """The names of the network namespaces that are attached to the bridge. Links show only their numbers; this finds
-    the names."""
+    """Return the names of the network namespaces that are attached to the bridge."""
     numbers = {link.get("link_netnsid") for link in links("show", "master", bridge)}
     return {known["name"] for known in ip_json("netns", "list-id") if known["nsid"] in numbers and "name" in known}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
@@ -25,27 +26,21 @@ Settings = tuple[Limits, int | None]
 """A group's limits, and its number of process ids."""
 
 
+@dataclass(frozen=True)
 class QosGroups:
-    """Maintains the QoS cgroups. `unreserved` returns the resources for all pods, and `pods` the active pods."""
-
-    def __init__(
-        self,
-        cgroups: Cgroups,
-        instance: str,
-        driver: CgroupDriver,
-        unreserved: Callable[[], Mapping[str, int]],
-        pods: Callable[[], Iterable[Mapping[str, Any]]],
-        pods_changed: Latch,
-    ) -> None:
-        self._cgroups, self._instance, self._driver = cgroups, instance, driver
-        self._unreserved, self._pods, self._pods_changed = unreserved, pods, pods_changed
-        self._applied: dict[str, Settings] = {}
+    cgroups: Cgroups
+    instance: str
+    driver: CgroupDriver
+    unreserved: Callable[[], Mapping[str, int]]  # the resources for all pods together
+    pods: Callable[[], Iterable[Mapping[str, Any]]]  # the pods that have not ended
+    pods_changed: Latch
+    _applied: dict[str, Settings] = field(default_factory=dict)
 
     def _desired_settings(self) -> dict[str, Settings]:
-        instance, driver, total = self._instance, self._driver, self._unreserved()
-        burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self._pods() if qos_class(p) == "Burstable")
-        memory = total["memory"] if self._cgroups.has("memory") else 0
-        pids = total["pid"] if self._cgroups.has("pids") else None
+        instance, driver, total = self.instance, self.driver, self.unreserved()
+        burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self.pods() if qos_class(p) == "Burstable")
+        memory = total["memory"] if self.cgroups.has("memory") else 0
+        pids = total["pid"] if self.cgroups.has("pids") else None
         everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), pids
         return {
             root_path(instance, driver): everything,
@@ -56,7 +51,7 @@ class QosGroups:
 
     async def prepare(self) -> None:
         """Create the top group before any pod: its files show what the kernel supports."""
-        path = root_path(self._instance, self._driver)
+        path = root_path(self.instance, self.driver)
         with suppress(OSError):  # `run` retries and reports it.
             await self._apply(path, self._desired_settings()[path])
 
@@ -67,15 +62,15 @@ class QosGroups:
 
     async def _apply(self, path: str, settings: Settings) -> None:
         if self._applied.get(path) != settings:
-            await asyncio.to_thread(self._cgroups.create, path, *settings)
+            await asyncio.to_thread(self.cgroups.create, path, *settings)
             self._applied[path] = settings
 
     async def run(self) -> None:
         while True:
             await self.sync()
-            if missing := [name for name in ("cpu", "memory") if not self._cgroups.has(name)]:
+            if missing := [name for name in ("cpu", "memory") if not self.cgroups.has(name)]:
                 report_failure(missing_controller_message(missing[0]))
             else:
                 report_healthy()
             await asyncio.sleep(BATCH_SECONDS)
-            await self._pods_changed.wait(SYNC_SECONDS)
+            await self.pods_changed.wait(SYNC_SECONDS)

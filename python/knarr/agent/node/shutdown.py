@@ -28,9 +28,8 @@ async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
     for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
         stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
         await _wait_for_all("pods to stop", stops, grace + MARGIN_SECONDS)
-    await _wait_for_all(
-        "the API server to accept statuses", {w.name: w.flush_status() for w in workers()}, REPORT_SECONDS
-    )
+    flushes = {w.name: w.flush_status() for w in workers()}
+    await _wait_for_all("the API server to accept statuses", flushes, REPORT_SECONDS)
 
 
 async def stop_containers(runtime: Runtime, instance: str) -> None:

@@ -6,25 +6,24 @@ Source: Kubernetes 1.34, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodesta
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import platform
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from pathlib import Path
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
-from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
+from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity
 from knarr.network.pod_routes.pod_ranges import FOLLOWS
 
 from ..config import LEVEL, AgentConfig
 from ..errors import AgentError
 from ..host import cni
+from ..host.files import read_or_empty
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
@@ -53,20 +52,17 @@ NOT_READY_TAINT = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def _read(path: str) -> str:
-    try:
-        return Path(path).read_text().strip()
-    except OSError:
-        return ""
+def _read_stripped(path: str) -> str:
+    return read_or_empty(path).strip()
 
 
 def node_info(runtime: RuntimeInfo) -> dict[str, str]:
-    release = dict(line.split("=", 1) for line in _read("/etc/os-release").splitlines() if "=" in line)
-    machine_id = _read("/etc/machine-id")
+    release = dict(line.split("=", 1) for line in _read_stripped("/etc/os-release").splitlines() if "=" in line)
+    machine_id = _read_stripped("/etc/machine-id")
     return {
         "machineID": machine_id,
-        "systemUUID": _read("/sys/class/dmi/id/product_uuid") or machine_id,
-        "bootID": _read("/proc/sys/kernel/random/boot_id"),
+        "systemUUID": _read_stripped("/sys/class/dmi/id/product_uuid") or machine_id,
+        "bootID": _read_stripped("/proc/sys/kernel/random/boot_id"),
         "kernelVersion": platform.release(),
         "osImage": release.get("PRETTY_NAME", "Linux").strip('"'),
         "containerRuntimeVersion": f"{runtime.name}://{runtime.version}",
@@ -140,8 +136,7 @@ def tasks_condition(failures: Mapping[str, TaskFailure]) -> dict[str, str]:
 def with_timestamps(
     fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool
 ) -> list[dict[str, Any]]:
-    """Conditions with their times: a new transition time only if the status changed, and a new heartbeat only if it is
-    due."""
+    """Add times to the conditions. The transition time changes with the status, and the heartbeat when it is due."""
     before = {c["type"]: c for c in old}
     made = []
     for condition in fresh:
@@ -181,14 +176,14 @@ class NodeStatus:
         self._client, self._config, self._configured_cidrs = client, config, configured_cidrs
         self._runtime, self._pressures, self._used_ports = runtime, pressures, used_ports
         self._beyond_disk_share = beyond_disk_share
-        self._update_due = asyncio.Event()
+        self._update_due = Latch()
         self.health = TaskHealth(self.request_update)
         self.shutting_down = False
         self._loaded: Mapping[str, str] = {}
         # The ranges that running pods have addresses from. A new Node requests them.
         self._previous_cidrs = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._deleted = False
-        self._reported = 0.0
+        self._reported_at = 0.0
         self.node: dict[str, Any] = {}
         self.ready = asyncio.Event()
         self.registered = asyncio.Event()
@@ -231,10 +226,10 @@ class NodeStatus:
             self.node = node
             self._deleted = False
 
-    async def _store_write_result(self, write: Awaitable[dict[str, Any]]) -> None:
-        """Store the Node that a write returns, unless a newer revision arrived in the meantime."""
+    async def _patch_status(self, body: dict[str, Any]) -> None:
+        """Patch the status, and keep the returned Node unless a newer revision arrived in the meantime."""
         before = self.node
-        response = await write
+        response = await self._client.patch(NODES, self._config.node_name, body, type="strategic", subresource="status")
         if self.node is before or revision(response) >= revision(self.node):
             self.node = response
 
@@ -253,7 +248,7 @@ class NodeStatus:
         return self._config.own_network and self.registered.is_set() and not self.pod_ranges()
 
     async def read(self) -> None:
-        """Fetch the object. If the server does not respond, the known state stays."""
+        """Read the Node from the API. On an error, keep the cached revision."""
         try:
             self.on_update(await self._client.get(NODES, self._config.node_name))
         except ApiError as error:
@@ -271,9 +266,7 @@ class NodeStatus:
             try:
                 async with asyncio.timeout(RUNTIME_SECONDS):
                     info = await self.runtime.info()
-                    images = sorted(await self.runtime.images(), key=self._image_sort_key)[
-                        : max(IMAGES_MAX, len(self._loaded))
-                    ]
+                    images = sorted(await self.runtime.images(), key=self._image_sort_key)
                 if not info.ready:
                     not_ready = f"container runtime is not ready: {info.message}"
                 elif not info.network_ready and not not_ready:
@@ -295,7 +288,7 @@ class NodeStatus:
             "conditions": self._conditions(not_ready, heartbeat),
             "images": [
                 {"names": self._image_names(image), "sizeBytes": image.size}
-                for image in images
+                for image in images[: max(IMAGES_MAX, len(self._loaded))]
                 if image.tags or image.digests
             ],
         }
@@ -320,11 +313,8 @@ class NodeStatus:
 
     async def report_problem(self) -> None:
         """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
-        name, body = self._config.node_name, {"status": {"conditions": self._conditions("", heartbeat=False)}}
         try:
-            await self._store_write_result(
-                self._client.patch(NODES, name, body, type="strategic", subresource="status")
-            )
+            await self._patch_status({"status": {"conditions": self._conditions("", heartbeat=False)}})
         except ApiError as error:
             log.warning("could not update the node status", extra={"error": error})
 
@@ -341,7 +331,7 @@ class NodeStatus:
 
     @property
     def loaded(self) -> Collection[str]:
-        """Names of images that the cluster gave this node."""
+        """The names of the images from `knarr image load` that this node has."""
         return self._loaded.keys()
 
     async def report_loaded_images(self, references: Mapping[str, str]) -> None:
@@ -350,7 +340,7 @@ class NodeStatus:
             self._loaded = references
             try:
                 await self._report(heartbeat=False)
-            except ApiError as error:  # the next check reports it
+            except ApiError as error:  # The next status update includes the images.
                 log.warning("could not update the node status", extra={"error": error})
 
     async def register(self) -> None:
@@ -431,13 +421,12 @@ class NodeStatus:
                 await asyncio.Event().wait()
 
     def _cidr_spec(self) -> dict[str, Any]:
-        return (
-            {"podCIDR": self._previous_cidrs[0], "podCIDRs": list(self._previous_cidrs)} if self._previous_cidrs else {}
-        )
+        cidrs = self._previous_cidrs
+        return {"podCIDR": cidrs[0], "podCIDRs": list(cidrs)} if cidrs else {}
 
     async def report_first_status(self) -> None:
         """Report the node's status now that its runtime is running, unless the registration already did."""
-        while not self._reported:
+        while not self._reported_at:
             try:
                 await self._report(heartbeat=True)
             except ApiError as error:
@@ -445,16 +434,16 @@ class NodeStatus:
                 await asyncio.sleep(1.0)
 
     def _mark_reported(self, status: dict[str, Any]) -> None:
-        self._reported = time.monotonic()
+        self._reported_at = time.monotonic()
         if _is_ready(status):
             self.ready.set()
         else:
             self.ready.clear()
 
     async def _report(self, heartbeat: bool) -> None:
-        if self._reported:
+        if self._reported_at:
             await self._stop_if_duplicate()
-        due = heartbeat or time.monotonic() - self._reported > REPORT_PERIOD_SECONDS
+        due = heartbeat or time.monotonic() - self._reported_at > REPORT_PERIOD_SECONDS
         status = await self._build_status(due)
         old = self.node.get("status") or {}
         patch = {k: v for k, v in status.items() if old.get(k) != v}
@@ -466,10 +455,7 @@ class NodeStatus:
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._quantities_equal(old, patch):
             return
         if patch or more:
-            name, body = self._config.node_name, {"status": patch, **more}
-            await self._store_write_result(
-                self._client.patch(NODES, name, body, type="strategic", subresource="status")
-            )
+            await self._patch_status({"status": patch, **more})
         self._mark_reported(status)
 
     @property
@@ -492,14 +478,11 @@ class NodeStatus:
             self.request_update()
         while True:
             # Without a pod CIDR, write the Node in every round: each write retries the allocation.
-            lacks = self.lacks_pod_cidr()
-            soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS):
-                    await self._update_due.wait()
-            self._update_due.clear()
+            lacks_cidr = self.lacks_pod_cidr()
+            soon = not self.ready.is_set() and not lacks_cidr and not self._deleted and not self._agent_problem()
+            await self._update_due.wait(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS)
             try:
-                await self._report(heartbeat=lacks)
+                await self._report(heartbeat=lacks_cidr)
                 report_healthy()
             except NotFound:
                 self.on_deleted()
@@ -508,8 +491,8 @@ class NodeStatus:
                 await asyncio.sleep(STATUS_PERIOD_SECONDS)
 
 
-def _has_conditions(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
-    by_type = {c["type"]: c for c in there}
+def _has_conditions(current: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
+    by_type = {c["type"]: c for c in current}
     return all(by_type.get(c["type"]) == c for c in wanted)
 
 

@@ -49,9 +49,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
         if not own.dir.exists():
             return
         await own.start()
-    runtime = CriRuntime(
-        config.cri_endpoint or (own.endpoint if own is not None else ""), partial(pods_on_disk, config)
-    )
+    runtime = CriRuntime(config.cri_endpoint if own is None else own.endpoint, partial(pods_on_disk, config))
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
         sandboxes = await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)

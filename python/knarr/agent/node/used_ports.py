@@ -17,7 +17,7 @@ PORTS_MAX = 4096
 
 
 class UsedPorts:
-    """cluster_ports: TCP ports that count even while nothing listens on them."""
+    """Tracks the node's ports. `cluster_ports` are TCP ports that count even while nothing listens on them."""
 
     def __init__(self, cluster_ports: Iterable[int], clock: Callable[[], float] = time.monotonic) -> None:
         self._reserved, self._clock = reserved_ports(cluster_ports), clock

@@ -20,13 +20,14 @@ from ..volumes import Context, PodVolumes, Token, in_disk_thread
 from . import interrupted
 from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination
+from .env import Sources
 from .hooks import HookError, run_hook
 from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection, is_deleting
 from .pleg import SETTLE_SECONDS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probes import ContainerProbes
-from .referenced_objects import check_node_affinity, sources, volume_of
+from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .resize_actions import Resizer
 from .resources import pod_limits
 from .shared import WorkerContext
@@ -53,7 +54,7 @@ class ContainerRun:
     grace: int | None = None  # the grace period of the current kill, in seconds
     post_start: bool = False  # Its postStart hook is still running.
     message: str | None = None  # its termination message, once that has been read
-    turn: asyncio.Event | None = None  # A sidecar's kill waits for this event.
+    may_stop: asyncio.Event | None = None  # A sidecar's kill waits for this event.
 
 
 class PodActions:
@@ -69,9 +70,7 @@ class PodActions:
         self.uid: str = pod["metadata"]["uid"]
         self.namespace: str = pod["metadata"]["namespace"]
         self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
-        self._resizer = Resizer(
-            shared, self.uid, pod, self._restart, lambda *words: self._record_event("Normal", *words)
-        )
+        self._resizer = Resizer(shared, self.uid, pod, self._restart, partial(self._record_event, "Normal"))
         self.pod = pod = self._resizer.update_pod(pod)
         self.finished = False
         self.sandboxes = {s.id: s for s in sandboxes}
@@ -98,6 +97,9 @@ class PodActions:
     def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
 
+    def _warn(self, reason: str, message: str, container: str = "") -> None:
+        self._record_event("Warning", reason, message, container)
+
     def _context(self) -> Context:
         shared = self._shared
 
@@ -111,9 +113,8 @@ class PodActions:
             return found
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
-        warn = partial(self._record_event, "Warning")
         context = Context(
-            self.pod, folder, self._sources, token, volume, None, mounts, mounts, warn, self._shares_claim
+            self.pod, folder, self._sources, token, volume, None, mounts, mounts, self._warn, self._shares_claim
         )
         return replace(
             context, inform=partial(self._record_event, "Normal"), csi=shared.csi, local=shared.local_volumes
@@ -146,26 +147,24 @@ class PodActions:
     def is_running(self) -> bool:
         return not self._gone and any(c.state is ContainerState.RUNNING for c in self.containers.values())
 
-    def _sources(self) -> Any:
+    def _sources(self) -> Sources:
         shared = self._shared
-        ips: tuple[str, ...] = ()
         if self.pod["spec"].get("hostNetwork"):
             ips = shared.host.ips
         else:
             newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
             ips = newest.ips if newest is not None else ()
-        return sources(
-            self.pod,
-            shared.objects,
-            self._size.references,
-            shared.services(),
-            shared.allocatable(),
-            ips,
-            shared.host.ips,
+        return Sources(
+            config_maps=ObjectsOfKind(shared.objects, self.pod, self._size.references, "ConfigMap"),
+            secrets=ObjectsOfKind(shared.objects, self.pod, self._size.references, "Secret"),
+            services=shared.services(),
+            allocatable=shared.allocatable(),
+            pod_ips=ips,
+            host_ips=shared.host.ips,
         )
 
     def _address(self) -> str:
-        """Where probes and hooks reach the pod; "" if its sandbox has ended."""
+        """Return the pod's IP for probes and hooks, or "" if its sandbox has ended."""
         return str(next(iter(self._sources().pod_ips), ""))
 
     async def _read_objects(self) -> None:
@@ -186,8 +185,7 @@ class PodActions:
         self._latch.set()
 
     def connected_sandboxes(self) -> list[Sandbox]:
-        """Return the sandboxes that can send packets. Containers keep the network after their sandbox's process
-        dies."""
+        """Return the sandboxes that can send packets, including dead ones whose containers still run."""
         used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
         return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
 
@@ -254,7 +252,7 @@ class PodActions:
             case steps.Cleanup():
                 self._spawn_once("cleanup", "", self._cleanup)
             case steps.Forget():
-                self._spawn_once("forget", "", self._forget)
+                self._spawn_once("forget", "", self._delete_pod)
             case steps.Reject(rejection):
                 self._record_event("Normal", rejection.reason, rejection.message)
                 self._rejection = rejection
@@ -271,13 +269,11 @@ class PodActions:
         if self.pod["spec"].get("resourceClaims"):
             # The scheduler does not bind such pods, so somebody has bound this one manually.
             why = "no device driver is registered on this node"
-            self._record_event(
-                "Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}"
-            )
+            self._warn("FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             return
         for warning in dns_warnings(self.pod, facts):
-            self._record_event("Warning", "DNSConfigForming", warning)
+            self._warn("DNSConfigForming", warning)
         try:
             spec = self._starter.sandbox_request(self.pod, facts, attempt)
             if shared.pid_shares is not None:
@@ -288,7 +284,7 @@ class PodActions:
             sandbox_id = await shared.runtime.run_sandbox(spec)
             sandbox = await shared.runtime.sandbox(sandbox_id)
         except (RuntimeCallError, OSError) as error:
-            self._record_event("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
+            self._warn("FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             await self._adopt_untracked_sandbox(attempt)
             return
@@ -296,9 +292,7 @@ class PodActions:
         self.sandboxes[sandbox.id] = sandbox
 
     async def _runtime_handler(self) -> str:
-        """The runtime handler of the pod's RuntimeClass; "" is the default. Raises RuntimeCallError if the class does
-        not exist, because the pod must not run without its properties.
-        """
+        """Return the handler of the pod's RuntimeClass, or "". Raises RuntimeCallError if the class is missing."""
         name = self.pod["spec"].get("runtimeClassName")
         if not name:
             return ""
@@ -309,8 +303,7 @@ class PodActions:
         return str(found["handler"])
 
     async def _adopt_untracked_sandbox(self, attempt: int) -> None:
-        """If the call created a sandbox but its response was lost, the sandbox blocks the name. Find it, so that it is
-        removed."""
+        """Track a sandbox whose creation response was lost. It blocks its name until it is removed."""
         try:
             found = await self._shared.runtime.sandboxes({"io.kubernetes.pod.uid": self.uid})
         except RuntimeCallError:
@@ -325,7 +318,7 @@ class PodActions:
         try:
             await self._shared.runtime.stop_sandbox(sandbox_id)
         except RuntimeCallError as error:
-            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._warn("FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(2.0)
             return
         self._stopped_sandboxes.add(sandbox_id)
@@ -378,8 +371,8 @@ class PodActions:
         attempt = max((c.attempt for c in self.containers.values() if c.name == name), default=-1) + 1
         attempt = max(attempt, restarts)
         history = self._histories[name]
-        seen = spec.get("targetContainerName")
-        targets = [c for c in self.containers.values() if c.name == seen and c.state is ContainerState.RUNNING]
+        target_name = spec.get("targetContainerName")
+        targets = [c for c in self.containers.values() if c.name == target_name and c.state is ContainerState.RUNNING]
         try:
             if shared.secure_pod is not None:
                 await shared.secure_pod(self.uid)
@@ -392,7 +385,7 @@ class PodActions:
                 attempt,
                 restarts,
                 facts,
-                lambda kind, reason, message: self._record_event(kind, reason, message, name),
+                partial(self._record_event, container=name),
                 targets[0].id if targets else "",
             )
         except StartFailed as failed:
@@ -459,7 +452,7 @@ class PodActions:
             await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
             log.info("postStart failed", extra={"container": spec["name"], "error": error})
-            self._record_event("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
+            self._warn("FailedPostStartHook", "PostStartHook failed", spec["name"])
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
         else:
@@ -473,29 +466,27 @@ class PodActions:
     def _kill(self, action: steps.KillContainer) -> None:
         """Start the kill, or repeat it with a shorter grace period."""
         run = self._runs[action.id]
-        under_way = run.grace
-        if under_way is not None and under_way <= action.grace:
+        current_grace = run.grace
+        if current_grace is not None and current_grace <= action.grace:
             return
         key = ("kill", action.id)
         if key in self._running_actions:
             self._running_actions[key].cancel()
-        if (start := self._running_actions.get(("start", action.name))) is not None and (
-            is_deleting(self.pod) or self._gone
-        ):
+        if (is_deleting(self.pod) or self._gone) and (start := self._running_actions.get(("start", action.name))):
             start.cancel()
         if action.message.endswith("will be restarted"):
             self._histories[action.name].restarting = True
-        if action.held and under_way is None:
-            run.turn = asyncio.Event()
+        if action.held and current_grace is None:
+            run.may_stop = asyncio.Event()
         run.grace = action.grace
-        self._spawn(key, self._kill_container(action, first=under_way is None))
+        self._spawn(key, self._kill_container(action, first=current_grace is None))
 
     def _release_kills(self, actions: Sequence[steps.Action]) -> None:
-        """Resume the kills that these actions no longer delay."""
+        """Let the kills of sidecars continue that no longer have to wait for other containers."""
         held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
         for container_id, run in self._runs.items():
-            if run.turn is not None and container_id not in held:
-                run.turn.set()
+            if run.may_stop is not None and container_id not in held:
+                run.may_stop.set()
 
     async def _kill_container(self, action: steps.KillContainer, first: bool) -> None:
         shared = self._shared
@@ -506,16 +497,16 @@ class PodActions:
             hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
             if spec is not None and hook and action.grace > 0:
                 await self._run_pre_stop_hook(spec, action.id, hook, action.grace)
-        if (turn := self._runs[action.id].turn) is not None:
+        if (may_stop := self._runs[action.id].may_stop) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(deadline - shared.clock()):
-                    await turn.wait()
+                    await may_stop.wait()
         seconds = max(math.ceil(min(deadline - shared.clock(), action.grace)), steps.GRACE_SECONDS_MIN)
         try:
             await shared.runtime.stop_container(action.id, seconds)
         except RuntimeCallError as error:
             self._runs[action.id].grace = None
-            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._warn("FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(1.0)
             return
         await self._refresh_container(action.id)
@@ -530,7 +521,7 @@ class PodActions:
             log.info(
                 "preStop failed", extra={"container": spec["name"], "error": str(error) or "the grace period is over"}
             )
-            self._record_event("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
+            self._warn("FailedPreStopHook", "PreStopHook failed", spec["name"])
 
     async def _cleanup(self) -> None:
         shared, facts = self._shared, self._shared.facts()
@@ -555,7 +546,7 @@ class PodActions:
         self._size.release(self._shared.pools)
         self._volumes.release()
 
-    async def _forget(self) -> None:
+    async def _delete_pod(self) -> None:
         if not self._gone:
             await self._reporter.flush()
             await self._reporter.delete()

@@ -1,5 +1,4 @@
-"""Starts one container, from pulling the image until it runs, and creates its files on the node: logs, hosts,
-termination message."""
+"""Starts a container: pulls its image, and creates its log directory, hosts file and termination message file."""
 
 from __future__ import annotations
 
@@ -12,6 +11,7 @@ from typing import Any
 
 from knarr.kits import tree
 
+from ..host.files import read_or_empty
 from ..images.pull import ImageError, ImagePuller, RecordEvent
 from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
@@ -40,13 +40,14 @@ HOSTS = "/etc/hosts"
 
 
 class StartFailed(Exception):
-    """The container could not be started. `container_id` is "" if it was not created. `retry_at` is a Unix time, or 0
-    for the default."""
+    """The container could not be started."""
 
     def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
         message = message[:MESSAGE_BYTES_MAX]  # Truncate: it may quote the pod's data, and goes into the status.
         super().__init__(message)
-        self.reason, self.message, self.retry_at, self.container_id = reason, message, retry_at, container_id
+        self.reason, self.message = reason, message
+        self.retry_at = retry_at  # a Unix time, or 0 for the default
+        self.container_id = container_id  # "" if the container was not created
 
 
 class ContainerStarter:
@@ -188,7 +189,7 @@ def _report_config_error(error: Exception, record_event: RecordEvent) -> StartFa
 
 def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:
     path = hosts_path(facts, pod)
-    host_file = _read(Path(HOSTS)) if pod["spec"].get("hostNetwork") else ""
+    host_file = read_or_empty(HOSTS) if pod["spec"].get("hostNetwork") else ""
     # Written in place, because the pod's running containers have mounted this file.
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o644), "wb") as file:
         file.write(hosts_file(pod, sandbox.ips, facts.cluster_domain, host_file).encode())
@@ -206,13 +207,6 @@ def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], att
     return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
 
 
-def _read(path: Path) -> str:
-    try:
-        return path.read_text()
-    except OSError:
-        return ""
-
-
 def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
     """Return a container's termination message. With FallbackToLogsOnError, a container that failed without a
     message gets the end of its log."""
@@ -227,7 +221,7 @@ def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Contai
         data = b""
     if data or container.exit_code == 0 or container.annotations.get(TERMINATION_POLICY) != "FallbackToLogsOnError":
         return data.decode(errors="replace")
-    return _read_log_tail(log_dir(facts, pod) / container.name / f"{container.attempt}.log")
+    return _read_log_tail(log_path(facts, pod, container))
 
 
 def _read_log_tail(path: Path) -> str:

@@ -9,6 +9,7 @@ import json
 import math
 import re
 import zlib
+from binascii import a2b_base64
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
@@ -189,8 +190,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
 
 
 def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """The Services for which a pod gets variables: those of its namespace if it enables service links, and always the
-    API server's."""
+    """Select the API server's Service and, with enableServiceLinks, those of the pod's namespace."""
     namespace = pod["metadata"]["namespace"]
     wanted = pod["spec"].get("enableServiceLinks") is not False
     chosen: dict[str, Mapping[str, Any]] = {}
@@ -206,17 +206,15 @@ def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any
 
 def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
     """The container's variables in order. Raises ConfigError if an object or key is missing and not optional."""
-    namespace = pod["metadata"]["namespace"]
     services = service_variables(_linked_services(pod, sources.services))
     own: dict[str, str] = {}
     size = count = 0
     for source in container.get("envFrom") or ():
-        found = _resolve_env_from(namespace, source, sources)
+        found = _resolve_env_from(source, sources)
         size += sum(len(name) + len(value) for name, value in found.items())
         _check_size(size)
         _check_variable_count(count := count + len(found), "envFrom")
         own |= found
-    result = dict(own)
     for variable in container.get("env") or ():
         name, origin = variable["name"], variable.get("valueFrom")
         if origin:
@@ -227,10 +225,9 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
             value = expand(variable.get("value") or "", own, services)
         size += len(value)
         _check_size(size)
+        own.pop(name, None)  # A repeated variable moves to the end.
         own[name] = value
-        result.pop(name, None)
-        result[name] = value
-    return services | result
+    return services | own
 
 
 def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
@@ -238,26 +235,21 @@ def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
     return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
 
 
-def _resolve_env_from(namespace: str, source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
-    prefix = source.get("prefix") or ""
+def _referenced_data(kind: str, ref: Mapping[str, Any], sources: Sources) -> Mapping[str, str]:
+    """Return the data of a ConfigMap or Secret. Raises ConfigError if it is missing and not optional."""
+    found = (sources.secrets if kind == "Secret" else sources.config_maps).get(ref.get("name", ""))
+    if found is None and not ref.get("optional"):
+        raise ConfigError(f'{kind.lower()} "{ref.get("name", "")}" not found')
+    return (found or {}).get("data") or {}
+
+
+def _resolve_env_from(source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
     if ref := source.get("configMapRef"):
-        found = sources.config_maps.get(ref.get("name", ""))
-        if found is None:
-            if ref.get("optional"):
-                return {}
-            raise ConfigError(f'configmap "{ref.get("name", "")}" not found')
-        return _add_prefix(prefix, found.get("data") or {})
-    ref = source.get("secretRef") or {}
-    found = sources.secrets.get(ref.get("name", ""))
-    if found is None:
-        if ref.get("optional"):
-            return {}
-        raise ConfigError(f'secret "{ref.get("name", "")}" not found')
-    data = found.get("data") or {}
-    return _add_prefix(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
-
-
-def _add_prefix(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
+        data = _referenced_data("ConfigMap", ref, sources)
+    else:
+        encoded = _referenced_data("Secret", source.get("secretRef") or {}, sources)
+        data = {key: a2b_base64(value).decode(errors="surrogateescape") for key, value in encoded.items()}
+    prefix = source.get("prefix") or ""
     _check_size(len(prefix) * len(data))
     return {prefix + key: value for key, value in sorted(data.items())}
 
@@ -271,26 +263,12 @@ def _resolve_value_from(
     if ref := origin.get("resourceFieldRef"):
         return resource_value(pod, container["name"], ref, sources)
     namespace = pod["metadata"]["namespace"]
-    if ref := origin.get("configMapKeyRef"):
-        kind, found = "ConfigMap", sources.config_maps.get(ref.get("name", ""))
-    elif ref := origin.get("secretKeyRef"):
-        kind, found = "Secret", sources.secrets.get(ref.get("name", ""))
-    else:
+    if not (ref := origin.get("configMapKeyRef") or origin.get("secretKeyRef")):
         raise ConfigError("unsupported valueFrom")
-    if found is None:
-        if ref.get("optional"):
-            return None
-        raise ConfigError(f'{kind.lower()} "{ref.get("name", "")}" not found')
-    value = (found.get("data") or {}).get(ref["key"])
+    kind = "ConfigMap" if origin.get("configMapKeyRef") else "Secret"
+    value = _referenced_data(kind, ref, sources).get(ref["key"])
     if value is None:
         if ref.get("optional"):
             return None
         raise ConfigError(f"couldn't find key {ref['key']} in {kind} {namespace}/{ref.get('name', '')}")
-    return decode(value).decode(errors="surrogateescape") if kind == "Secret" else str(value)
-
-
-def decode(data: str) -> bytes:
-    """base64, as in a Secret's data and a ConfigMap's binaryData."""
-    import binascii
-
-    return binascii.a2b_base64(data)
+    return a2b_base64(value).decode(errors="surrogateescape") if kind == "Secret" else str(value)

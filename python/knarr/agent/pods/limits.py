@@ -63,8 +63,7 @@ class PodSize:
         return ""
 
     def adopt(self, pools: Pools) -> None:
-        """Count a started pod, whether or not it fits. An oversized one is left out, or it would block its
-        namespace."""
+        """Count a started pod even beyond the share. An oversized pod is skipped: it would block its namespace."""
         if not self.excess:
             pools.containers.set(*self._holder, self._containers)
             pools.mounts.set(*self._holder, self._host_mounts)

@@ -23,11 +23,11 @@ class ProbeState:
 
 @dataclass(frozen=True)
 class Failure:
-    """A container that could not be started: its Waiting state, and when to retry (wall seconds)."""
+    """The Waiting state of a container that could not be started."""
 
     reason: str
     message: str
-    retry_at: float
+    retry_at: float  # Unix time
 
 
 @dataclass(frozen=True)
@@ -71,10 +71,6 @@ class ObservedState:
         found = self.containers.get(name)
         return found[0] if found else None
 
-    def running(self, name: str) -> bool:
-        newest = self.newest(name)
-        return newest is not None and newest.state is ContainerState.RUNNING
-
     def all_running(self) -> list[tuple[str, Container]]:
         """Return the name and record of each running container."""
         return [(n, c) for n, found in self.containers.items() for c in found if c.state is ContainerState.RUNNING]
@@ -91,6 +87,16 @@ def timestamp(nanoseconds: int) -> str | None:
 @lru_cache(maxsize=256)  # A status formats the same few timestamps repeatedly.
 def _rfc3339(second: int) -> str:
     return format_time(second)
+
+
+def reported_statuses(status: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the entries of the main and init containers in a pod's status."""
+    return [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
+
+
+def log_name(pod: Mapping[str, Any]) -> str:
+    """Format the pod as kubelet's messages do."""
+    return "{name}_{namespace}({uid})".format_map(pod["metadata"])
 
 
 def is_deleting(pod: Mapping[str, Any]) -> bool:

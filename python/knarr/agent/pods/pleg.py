@@ -62,9 +62,9 @@ class Pleg:
     ) -> None:
         self._runtime, self._labels = runtime, {AGENT_LABEL: instance}
         self._workers, self._orphan = workers, orphan
-        self._events = False
-        self._unknown: dict[str, None] = {}
-        self._missed = False
+        self._has_events = False
+        self._unknown_exits: dict[str, None] = {}
+        self._needs_list = False
         self._checks = TaskSet("runtime-events")
         self._checking: dict[str, bool] = {}  # by id: whether another event has come since the check began
 
@@ -100,7 +100,7 @@ class Pleg:
         backoff = Backoff(0.2, 5.0)
         while True:
             try:
-                self._events = True
+                self._has_events = True
                 async for container_id in self._runtime.events():
                     backoff.reset()
                     if container_id not in self._checking:
@@ -111,7 +111,7 @@ class Pleg:
                 # Until the next complete list, `run_lists` lists every second, because events may have been missed.
                 log.info("the runtime's events were interrupted", extra={"error": error})
             finally:
-                self._events, self._missed = False, True
+                self._has_events, self._needs_list = False, True
             await asyncio.sleep(backoff.next())
 
     async def _handle_container_events(self, container_id: str) -> None:
@@ -131,16 +131,16 @@ class Pleg:
             if container_id in worker.sandboxes:
                 await self._await_sandbox_exit(worker, container_id)
                 return
-        self._unknown[container_id] = None
-        if len(self._unknown) > UNKNOWN_MAX:
-            del self._unknown[next(iter(self._unknown))]
+        self._unknown_exits[container_id] = None
+        if len(self._unknown_exits) > UNKNOWN_MAX:
+            del self._unknown_exits[next(iter(self._unknown_exits))]
 
     def exited_during_start(self, container_id: str) -> bool:
         """Whether the container exited during its start, before its worker knew its id."""
-        return self._unknown.pop(container_id, container_id) is None
+        return self._unknown_exits.pop(container_id, container_id) is None
 
     async def await_exit(self, worker: Worker, container_id: str) -> None:
-        """Check a container that is known to have ended, until the runtime's record shows it."""
+        """Poll a container after its exit event, until the runtime's record shows the exit."""
         for delay in SETTLE_SECONDS:
             try:
                 container = await self._runtime.container(container_id)
@@ -166,7 +166,7 @@ class Pleg:
         """Sleep for one period, or less if events were missed."""
         for _ in range(int(LIST_SECONDS / LIST_SECONDS_WITHOUT_EVENTS)):
             await asyncio.sleep(LIST_SECONDS_WITHOUT_EVENTS)
-            if self._missed or not self._events:
+            if self._needs_list or not self._has_events:
                 return
 
     async def run_lists(self) -> None:
@@ -176,12 +176,12 @@ class Pleg:
             last, began = began, time.monotonic()
             metrics.RELIST_INTERVAL.observe(began - last)
             try:
-                self._missed = False
+                self._needs_list = False
                 with metrics.RELIST.time():
                     await self.relist()
             except RuntimeCallError as error:
                 log.info("could not list the containers", extra={"error": error})
-                self._missed = True
+                self._needs_list = True
                 failures += not error.not_found  # a container was removed during the list
                 if failures >= LIST_FAILURES_MAX:
                     report_failure(f"could not list the containers: {error}")
@@ -198,7 +198,7 @@ class Pleg:
             sandboxes.setdefault(sandbox.labels.get(POD_UID, sandbox.uid), {})[sandbox.id] = sandbox
         for container in await self._runtime.containers(self._labels):
             containers.setdefault(container.labels.get(POD_UID, ""), {})[container.id] = container
-        workers = dict(self._workers())  # pods come and go while we wait for the runtime
+        workers = dict(self._workers())  # Copy, because pods come and go during the calls below.
         for uid, worker in workers.items():
             if uid not in before or (worker.sandboxes, worker.containers) != before[uid]:
                 # The worker's state changed during the list. Compare it in the next list.
@@ -208,31 +208,26 @@ class Pleg:
             except RuntimeCallError as error:
                 if not error.not_found:
                     raise
-                self._missed = True  # A container or sandbox vanished during the list. List again soon.
+                self._needs_list = True  # A container or sandbox vanished during the list. List again soon.
         for uid in sandboxes.keys() - workers.keys() - before.keys():
             self._orphan(uid)
 
     async def _sync_worker(
         self, worker: Worker, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]
     ) -> None:
-        states = {k: c.state for k, c in containers.items()}
-        boxes = {k: s.ready for k, s in sandboxes.items()}
-        if states == {k: c.state for k, c in worker.containers.items()} and boxes == {
-            k: s.ready for k, s in worker.sandboxes.items()
-        }:
+        if _states(sandboxes, containers) == _states(worker.sandboxes, worker.containers):
             return
-        held = (dict(worker.sandboxes), dict(worker.containers))
-        new_boxes = {}
+        before = dict(worker.sandboxes), dict(worker.containers)
+        new_sandboxes, new_containers = {}, {}
         for key, sandbox in sandboxes.items():
-            known = worker.sandboxes.get(key)
-            same = known is not None and known.ready == sandbox.ready
-            new_boxes[key] = known if same and known is not None else await self._inspect_sandbox(sandbox)
-        new_containers = {}
-        for key, container in containers.items():
-            known_container = worker.containers.get(key)
-            same = known_container is not None and known_container.state is container.state
-            new_containers[key] = (
-                known_container if same and known_container is not None else await self._inspect_container(container)
-            )
-        if held == (worker.sandboxes, worker.containers):
-            worker.on_relist(new_boxes, new_containers)
+            old = worker.sandboxes.get(key)
+            new_sandboxes[key] = old if old and old.ready == sandbox.ready else await self._inspect_sandbox(sandbox)
+        for key, listed in containers.items():
+            run = worker.containers.get(key)
+            new_containers[key] = run if run and run.state is listed.state else await self._inspect_container(listed)
+        if before == (worker.sandboxes, worker.containers):
+            worker.on_relist(new_sandboxes, new_containers)
+
+
+def _states(sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> object:
+    return {key: each.ready for key, each in sandboxes.items()}, {key: each.state for key, each in containers.items()}

@@ -81,8 +81,7 @@ def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 
 
 def container_hash(container: Mapping[str, Any]) -> str:
-    """A hash of the fields that require a new container when they change. Only the image can change in a running
-    pod."""
+    """Hash the fields whose change requires a new container. Only the image can change in a running pod."""
     return _hash(container["name"], container.get("image", ""))
 
 
@@ -234,9 +233,8 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
     if aliases := spec.get("hostAliases"):
         text += "\n# Entries added by HostAliases.\n"
         for alias in aliases:
-            text += (
-                _sanitize_word(alias["ip"]) + "\t" + "\t".join(map(_sanitize_word, alias.get("hostnames") or ())) + "\n"
-            )
+            names = "\t".join(map(_sanitize_word, alias.get("hostnames") or ()))
+            text += f"{_sanitize_word(alias['ip'])}\t{names}\n"
     return text
 
 
@@ -382,9 +380,7 @@ def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[
 
 
 def object_references(pod: Mapping[str, Any]) -> set[tuple[str, str]]:
-    """(kind, name) of all API objects that the pod needs: ConfigMaps and Secrets for environment, volumes and image
-    pulls, and its RuntimeClass.
-    """
+    """Return the kind and name of each ConfigMap, Secret and RuntimeClass that the pod needs."""
     found: set[tuple[str, str]] = set()
     for container in every_container(pod):
         for source in container.get("envFrom") or ():

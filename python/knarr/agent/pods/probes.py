@@ -44,11 +44,11 @@ class Streak:
     count: int = 0
 
 
-def advance_streak(run: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
+def advance_streak(streak: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
     """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
-    run = Streak(success, run.count + 1 if run.last == success else 1)
+    streak = Streak(success, streak.count + 1 if streak.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
-    return run, success if run.count >= threshold else None
+    return streak, success if streak.count >= threshold else None
 
 
 @dataclass(frozen=True)
@@ -108,7 +108,7 @@ class ContainerProbes:
         await self._tasks.close()
 
     async def _loop(self, kind: str, spec: Mapping[str, Any]) -> None:
-        run = Streak()
+        streak = Streak()
         period = float(spec.get("periodSeconds") or 10)
         if kind != "startup":
             await self._started.wait()
@@ -120,8 +120,8 @@ class ContainerProbes:
         while True:
             outcome = await self._probe_with_retries(kind, spec)
             if outcome is not None:
-                run, certain = advance_streak(run, outcome, spec)
-                if certain is not None and self._apply_result(kind, certain):
+                streak, result = advance_streak(streak, outcome, spec)
+                if result is not None and self._apply_result(kind, result):
                     return
             if kind == "readiness" and not outcome and not self.state.ready and retry < period:
                 due, retry = loop.time() + retry, retry * 2

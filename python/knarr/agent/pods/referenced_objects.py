@@ -1,5 +1,4 @@
-"""The ConfigMaps, Secrets and RuntimeClasses that this node's pods use, each watched as long as a pod uses it, and
-the pods' tokens.
+"""Caches the ConfigMaps, Secrets, RuntimeClasses and tokens that this node's pods use.
 
 Node authorization allows a node to read only single objects that its pods use. So there is one watch per object,
 which all of its pods share, and which ends with the last of them.
@@ -37,7 +36,7 @@ from knarr.pods import Placement
 
 from ..pools import Pools
 from ..volumes import Token, VolumeError
-from .env import ConfigError, Sources
+from .env import ConfigError
 
 log = logging.getLogger(__name__)
 
@@ -76,10 +75,9 @@ def _watch_weight(key: Key) -> int:
 
 
 def _memory_bytes(value: object) -> int:
-    inner = (
-        sum(sys.getsizeof(key) + _memory_bytes(item) for key, item in value.items()) if isinstance(value, dict) else 0
-    )
-    return sys.getsizeof(value) + inner
+    if not isinstance(value, dict):
+        return sys.getsizeof(value)
+    return sys.getsizeof(value) + sum(sys.getsizeof(key) + _memory_bytes(item) for key, item in value.items())
 
 
 @dataclass
@@ -209,7 +207,7 @@ class ObjectCache:
         await self._client.close()
 
 
-class _ObjectsOfKind(Mapping[str, Mapping[str, Any] | None]):
+class ObjectsOfKind(Mapping[str, Mapping[str, Any] | None]):
     """A pod's objects of one kind, by name. Each is looked up when it is needed, which may raise ConfigError."""
 
     def __init__(self, objects: ObjectCache, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
@@ -240,40 +238,42 @@ class TokenCache:
     their tokens at the same moment. Source: pkg/kubelet/token/token_manager.go.
     """
 
-    LIFE = 0.8
+    RENEW_FRACTION = 0.8
     AGE_MAX_SECONDS = 24 * 3600
-    SPREAD_SECONDS_MAX, SPREAD_OF_LIFE_MAX = 10.0, 0.05
+    JITTER_SECONDS_MAX, JITTER_FRACTION_MAX = 10.0, 0.05
     RETRY_SECONDS = 30.0
 
     def __init__(
         self, client: Client, clock: Callable[[], float] = time.time, chance: Callable[[], float] = random.random
     ) -> None:
         self._client, self._clock, self._chance = client, clock, chance
-        self._held: dict[tuple[str, str, int], _CachedToken] = {}
+        self._tokens: dict[tuple[str, str, int], _CachedToken] = {}
 
     def forget(self, uid: str) -> None:
-        self._held = {key: token for key, token in self._held.items() if key[0] != uid}
+        self._tokens = {key: token for key, token in self._tokens.items() if key[0] != uid}
 
     def expire_unless_signed_by(self, key_id: str) -> set[str]:
         """Make the tokens that another key has signed due for renewal. Returns the uids of their pods."""
-        stale = {key: held for key, held in self._held.items() if key_id_of_token(held.token.value) != key_id}
-        self._held |= {key: _CachedToken(Token(held.token.value, 0.0), held.expires) for key, held in stale.items()}
+        stale = {key: cached for key, cached in self._tokens.items() if key_id_of_token(cached.token.value) != key_id}
+        self._tokens |= {
+            key: _CachedToken(Token(cached.token.value, 0.0), cached.expires) for key, cached in stale.items()
+        }
         return {key[0] for key in stale}
 
     def is_signed_by_other_key(self, uid: str, audience: str, seconds: int, key_id: str) -> bool:
         """Whether the cached token was signed by another key."""
-        held = self._held.get((uid, audience, seconds))
-        return held is not None and key_id_of_token(held.token.value) != key_id
+        cached = self._tokens.get((uid, audience, seconds))
+        return cached is not None and key_id_of_token(cached.token.value) != key_id
 
     async def get(self, pod: Mapping[str, Any], audience: str, seconds: int) -> Token:
         """The cached token, or a new one if that is due. If renewal fails, the old token is used as long as it is
         valid. Raises VolumeError."""
         metadata = pod["metadata"]
         key = (metadata["uid"], audience, seconds)
-        held = self._held.get(key)
+        cached = self._tokens.get(key)
         now = self._clock()
-        if held is not None and now < held.token.renew_at:
-            return held.token
+        if cached is not None and now < cached.token.renew_at:
+            return cached.token
         account = pod["spec"].get("serviceAccountName") or "default"
         bound = {"kind": "Pod", "apiVersion": "v1", "name": metadata["name"], "uid": metadata["uid"]}
         body = {
@@ -286,23 +286,23 @@ class TokenCache:
             },
         }
         try:
-            answer = await self._client.create(
+            response = await self._client.create(
                 SERVICE_ACCOUNTS, body, metadata["namespace"], name=account, subresource="token"
             )
         except ApiError as error:
             why = f'serviceaccounts "{account}" not found' if isinstance(error, NotFound) else str(error)
-            if held is None:
+            if cached is None:
                 raise VolumeError(f"failed to fetch token: {why}") from None
-            if now >= held.expires:
+            if now >= cached.expires:
                 raise VolumeError(f"token expired and refresh failed: {why}") from None
             # The old token is still valid for up to a fifth of its lifetime.
             log.warning("could not renew a token", extra={"pod": metadata["name"], "error": why})
-            return Token(held.token.value, min(now + self.RETRY_SECONDS, held.expires))
-        expires = seconds_or_zero(answer["status"]["expirationTimestamp"])
+            return Token(cached.token.value, min(now + self.RETRY_SECONDS, cached.expires))
+        expires = seconds_or_zero(response["status"]["expirationTimestamp"])
         life = max(expires - now, 1.0)
-        spread = self._chance() * min(self.SPREAD_SECONDS_MAX, life * self.SPREAD_OF_LIFE_MAX)
-        token = Token(answer["status"]["token"], now + min(life * self.LIFE, self.AGE_MAX_SECONDS) - spread)
-        self._held[key] = _CachedToken(token, expires)
+        jitter = self._chance() * min(self.JITTER_SECONDS_MAX, life * self.JITTER_FRACTION_MAX)
+        token = Token(response["status"]["token"], now + min(life * self.RENEW_FRACTION, self.AGE_MAX_SECONDS) - jitter)
+        self._tokens[key] = _CachedToken(token, expires)
         return token
 
 
@@ -320,8 +320,8 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
             )
         # Accept a deleted claim that still has its finalizer: its pods must remount it after a reboot.
         protected = CLAIM_PROTECTION in (claim["metadata"].get("finalizers") or ())
-        going = claim["metadata"].get("deletionTimestamp") and not protected
-        if (claim.get("status") or {}).get("phase") != "Bound" or going:
+        is_deleted = claim["metadata"].get("deletionTimestamp") and not protected
+        if (claim.get("status") or {}).get("phase") != "Bound" or is_deleted:
             raise VolumeError(f"PVC {namespace}/{name}: it is not bound, or it is being deleted")
         volume = await client.get(PERSISTENT_VOLUMES, claim["spec"]["volumeName"])
     except ApiError as error:
@@ -344,23 +344,3 @@ async def check_node_affinity(client: Client, volume: Mapping[str, Any], node: s
     affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}
     if not Placement({"affinity": affinity}).selects(node, labels):
         raise VolumeError(f"{failed}: no matching NodeSelectorTerms")
-
-
-def sources(
-    pod: Mapping[str, Any],
-    objects: ObjectCache,
-    wanted: set[tuple[str, str]],
-    services: tuple[Mapping[str, Any], ...],
-    allocatable: Mapping[str, str],
-    pod_ips: tuple[str, ...],
-    host_ips: tuple[str, ...],
-) -> Sources:
-    """The current values for one pod's environment and volumes."""
-    return Sources(
-        config_maps=_ObjectsOfKind(objects, pod, wanted, "ConfigMap"),
-        secrets=_ObjectsOfKind(objects, pod, wanted, "Secret"),
-        services=services,
-        allocatable=allocatable,
-        pod_ips=pod_ips,
-        host_ips=host_ips,
-    )

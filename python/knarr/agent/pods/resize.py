@@ -20,6 +20,7 @@ from knarr.kits.text.quantity import amount, milli, whole
 
 from ..runtime import Limits
 from .admission import FIT_HANDLERS, PodRequirements, admit, demands
+from .observed import reported_statuses
 from .resources import is_sidecar
 
 Resources = Mapping[str, Any]
@@ -54,34 +55,34 @@ def same_resources(one: Resources | None, other: Resources | None) -> bool:
 def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
     """Allocated resources by container, from the status of a pod that was running before the agent started."""
     found: dict[str, Resources] = {}
-    status = pod.get("status") or {}
-    entries = {e["name"]: e for f in ("containerStatuses", "initContainerStatuses") for e in status.get(f) or ()}
+    entries = {entry["name"]: entry for entry in reported_statuses(pod.get("status") or {})}
     for container in resizable_containers(pod):
         entry = entries.get(container["name"]) or {}
         reported, spec = entry.get("resources") or {}, container.get("resources") or {}
         if "running" not in (entry.get("state") or {}) or not reported:
             continue
         requests = {**(reported.get("requests") or {}), **(entry.get("allocatedResources") or {})}
-        given = dict(spec)
+        allocated = dict(spec)
         for part, have in (("requests", requests), ("limits", reported.get("limits") or {})):
             if part in spec:
-                given[part] = {**spec[part], **{name: have[name] for name in NAMES if name in have}}
-        found[container["name"]] = given
+                allocated[part] = {**spec[part], **{name: have[name] for name in NAMES if name in have}}
+        found[container["name"]] = allocated
     return found
 
 
-def with_allocated_resources(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[str, Any]:
+def with_allocated_resources(pod: dict[str, Any], allocated: Mapping[str, Resources]) -> dict[str, Any]:
     """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
     if all(
-        same_resources(c.get("resources"), given.get(c["name"], c.get("resources"))) for c in resizable_containers(pod)
+        same_resources(c.get("resources"), allocated.get(c["name"], c.get("resources")))
+        for c in resizable_containers(pod)
     ):
         return pod
     spec = dict(pod["spec"])
     for field in ("containers", "initContainers"):
         if field in spec:
             spec[field] = [
-                {**c, "resources": given[c["name"]]}
-                if c["name"] in given and not same_resources(c.get("resources"), given[c["name"]])
+                {**c, "resources": allocated[c["name"]]}
+                if c["name"] in allocated and not same_resources(c.get("resources"), allocated[c["name"]])
                 else c
                 for c in spec[field]
             ]
@@ -123,8 +124,7 @@ def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None
 
 
 def max_limits(one: Limits, other: Limits) -> Limits:
-    """Return the larger of each limit. The pod's cgroup gets these during a resize, so that it is never below its
-    containers."""
+    """Return the larger of each limit, which keeps the pod's cgroup above its containers during a resize."""
 
     def larger(a: int, b: int) -> int:
         return max(a, b) if a and b else 0
@@ -138,14 +138,12 @@ def max_limits(one: Limits, other: Limits) -> Limits:
 
 
 def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[dict[str, str]]:
-    """The conditions of a pod that is being resized, without times. progress: has no reason unless there was an
-    error."""
-    made = []
-    for kind, why in ((PENDING, pending), (IN_PROGRESS, progress)):
-        if why is not None:
-            words = {"reason": why.reason, "message": why.message}
-            made.append({"type": kind, "status": "True", **{k: v for k, v in words.items() if v}})
-    return made
+    """Return the conditions of a resize, without times. `progress` has a reason only after an error."""
+    return [
+        {"type": kind, "status": "True", **{key: text for key, text in why._asdict().items() if text}}
+        for kind, why in ((PENDING, pending), (IN_PROGRESS, progress))
+        if why is not None
+    ]
 
 
 def completion_message(pod: Mapping[str, Any]) -> str:

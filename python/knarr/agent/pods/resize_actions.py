@@ -9,6 +9,7 @@ from typing import Any
 
 from ..runtime import Container, ContainerState, RuntimeCallError
 from . import resize
+from .observed import reported_statuses
 from .podspec import cgroup
 from .resize import ResizeCondition, Resources
 from .resources import container_limits, pod_limits
@@ -34,11 +35,9 @@ class Resizer:
     def __post_init__(self) -> None:
         self.allocated = {c["name"]: c.get("resources") or {} for c in resize.resizable_containers(self.wanted)}
         self.allocated |= resize.allocated_resources(self.wanted)
-        status = self.wanted.get("status") or {}
-        for name in ("containerStatuses", "initContainerStatuses"):
-            for entry in status.get(name) or ():
-                if entry.get("containerID") and entry.get("resources"):
-                    self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
+        for entry in reported_statuses(self.wanted.get("status") or {}):
+            if entry.get("containerID") and entry.get("resources"):
+                self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
 
     def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
         """Store a new revision of the pod, and return it with the allocated resources."""
@@ -85,7 +84,7 @@ class Resizer:
         return self.due if self.pending is not None or (self.progress and self.progress.reason) else math.inf
 
     async def finish(self, pod: Mapping[str, Any]) -> None:
-        """All containers have their resources: set the final limits of the pod's cgroup."""
+        """Set the final limits of the pod's cgroup, after all containers have been resized."""
         if self.shared.pid_shares is not None:
             await self.shared.pid_shares.configure_pod(cgroup(pod, self.shared.facts()), pod_limits(pod))
         self.progress = None
@@ -98,10 +97,8 @@ class Resizer:
         try:
             await self._check_memory(outdated)
             if shared.pid_shares is not None:
-                room = resize.max_limits(
-                    pod_limits(resize.with_allocated_resources(dict(pod), before)), pod_limits(pod)
-                )
-                await shared.pid_shares.configure_pod(cgroup(pod, facts), room)
+                old = pod_limits(resize.with_allocated_resources(dict(pod), before))
+                await shared.pid_shares.configure_pod(cgroup(pod, facts), resize.max_limits(old, pod_limits(pod)))
             for spec, container in outdated:
                 if resize.needs_restart(spec, self.applied[container.id]):
                     self.restart(container, f"Container {spec['name']} resize requires restart")

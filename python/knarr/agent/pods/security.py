@@ -8,6 +8,7 @@ from typing import Any
 
 from ..runtime import Image, Namespaces, Security, SELinuxLabel
 from .env import ConfigError
+from .observed import log_name
 
 MASKED_PATHS = (
     "/proc/asound",
@@ -147,8 +148,7 @@ def check_non_root(
     """Enforce runAsNonRoot. Raises ConfigError with kubelet's message."""
     if not wanted:
         return
-    metadata = pod["metadata"]
-    where = f'(pod: "{metadata["name"]}_{metadata["namespace"]}({metadata["uid"]})", container: {container["name"]})'
+    where = f'(pod: "{log_name(pod)}", container: {container["name"]})'
     if user is not None:
         if user == 0:
             raise ConfigError(f"container's runAsUser breaks non-root policy {where}")

@@ -13,7 +13,7 @@ from typing import Any
 
 from ..runtime import Container, ContainerState
 from .isolation import RECURSIVE_MOUNTS
-from .observed import ObservedState, is_deleting, timestamp
+from .observed import ObservedState, is_deleting, reported_statuses, timestamp
 from .podspec import RESTART_COUNT, every_container
 from .resources import is_sidecar, qos_class
 
@@ -28,10 +28,10 @@ MESSAGES_BYTES_MAX = 12 << 10
 
 @dataclass(frozen=True)
 class Host:
-    """The node's values in pod statuses. runtime: the prefix of container ids."""
+    """The node's values in pod statuses."""
 
     ips: tuple[str, ...]
-    runtime: str = "containerd"
+    runtime: str = "containerd"  # the prefix of container ids
 
 
 def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest: Container | None) -> bool:
@@ -66,9 +66,7 @@ def restart_count(container: Container) -> int:
 
 def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
-    status = pod.get("status") or {}
-    entries = (*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ()))
-    entry: Mapping[str, Any] = next((each for each in entries if each["name"] == name), {})
+    entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), {})
     last = (entry.get("lastState") or {}).get("terminated") or {}
     # The status that reported the loss of a running container has already counted its restart.
     uncounted = _is_running_or_terminated(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
@@ -278,12 +276,12 @@ def _format_names(names: Sequence[str]) -> str:
 
 def conditions(
     pod: Mapping[str, Any],
-    which: str,
+    pod_phase: str,
     init: Sequence[Mapping[str, Any]],
     main: Sequence[Mapping[str, Any]],
     sandbox_ready: bool,
 ) -> list[dict[str, Any]]:
-    """The conditions that a kubelet sets, without times. which: the phase."""
+    """Return the conditions that a kubelet sets, without times."""
     spec = pod["spec"]
     made = [_condition("PodReadyToStartContainers", sandbox_ready)]
     # Initialized: regular init containers have succeeded and sidecars have started, or the main containers are running.
@@ -292,7 +290,7 @@ def conditions(
         for c, s in zip(spec.get("initContainers", ()), init, strict=True)
         if not s["started" if is_sidecar(c) else "ready"]
     ]
-    if which == "Succeeded":
+    if pod_phase == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
     elif not_done and not any(map(_is_running_or_terminated, main)):
         text = f"containers with incomplete status: {_format_names(not_done)}"
@@ -301,9 +299,9 @@ def conditions(
         made.append(_condition("Initialized", True))
     sidecars = [s for c, s in zip(spec.get("initContainers", ()), init, strict=True) if is_sidecar(c)]
     unready = [s["name"] for s in (*sidecars, *main) if not s["ready"]]
-    if which == "Succeeded":
+    if pod_phase == "Succeeded":
         reason, message = "PodCompleted", ""
-    elif which == "Failed":
+    elif pod_phase == "Failed":
         reason, message = "PodFailed", ""
     elif unready:
         reason, message = "ContainersNotReady", f"containers with unready status: {_format_names(unready)}"
@@ -339,7 +337,6 @@ OWNED_CONDITIONS = (
 
 
 def is_node_owned(condition: Mapping[str, Any]) -> bool:
-    """Whether the node owns this condition."""
     return condition["type"] in OWNED_CONDITIONS or condition.get("reason") == TERMINATED_BY_NODE
 
 
@@ -405,30 +402,26 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     # A request to end the pod comes too late if it has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
-    which = phase(pod, init, main, terminal)
-    if which in FINAL_PHASES and any(_is_restarting(pod, entry["name"], observed) for entry in main):
+    pod_phase = phase(pod, init, main, terminal)
+    if pod_phase in FINAL_PHASES and any(_is_restarting(pod, entry["name"], observed) for entry in main):
         # A container was stopped for a restart, so its exit code does not end the pod.
-        which = "Running"
+        pod_phase = "Running"
     if old.get("phase") in FINAL_PHASES:
         # A pod that has ended keeps its phase, even if its records are gone.
-        which = old["phase"]
-    if (
-        terminal
-        and which in ("Pending", "Running")
-        and (rejection is not None or observed.containers or observed.cleaned)
-    ):
-        which = "Failed"
+        pod_phase = old["phase"]
+    if terminal and pod_phase in ("Pending", "Running") and (observed.containers or observed.cleaned):
+        pod_phase = "Failed"
     if rejection is not None:
-        which = "Failed"
-    if which in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and observed.any_running():
+        pod_phase = "Failed"
+    if pod_phase in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and observed.any_running():
         # Keep the phase until the last container has exited, because a final phase frees the pod's resources.
-        which, rejection = old.get("phase") or "Pending", None
+        pod_phase, rejection = old.get("phase") or "Pending", None
     status: dict[str, Any] = {
         k: v for k, v in old.items() if k in ("nominatedNodeName", "resize", "resourceClaimStatuses")
     }
-    status["phase"] = which
+    status["phase"] = pod_phase
     for key in ("reason", "message"):
-        value = getattr(rejection, key, None) or (old.get(key) if which in FINAL_PHASES else None)
+        value = getattr(rejection, key, None) or (old.get(key) if pod_phase in FINAL_PHASES else None)
         if value:
             status[key] = value
     generation = pod["metadata"].get("generation")
@@ -436,9 +429,9 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
         status["observedGeneration"] = generation
     sandbox = observed.sandboxes[0] if observed.sandboxes else None
     sandbox_ready = sandbox is not None and sandbox.ready and bool(sandbox.ips or spec.get("hostNetwork"))
-    if which in FINAL_PHASES and not observed.any_running():
+    if pod_phase in FINAL_PHASES and not observed.any_running():
         sandbox_ready = False
-    fresh = [*conditions(pod, which, init, main, sandbox_ready), *(dict(c) for c in observed.resize)]
+    fresh = [*conditions(pod, pod_phase, init, main, sandbox_ready), *(dict(c) for c in observed.resize)]
     if observed.rejection is not None and observed.rejection.disruption:
         fresh.append(_condition("DisruptionTarget", True, TERMINATED_BY_NODE, observed.rejection.message))
     status["conditions"] = merge_conditions(old.get("conditions") or (), fresh, stamp, generation)
@@ -450,12 +443,17 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     elif old.get("podIP"):
         status["podIP"], status["podIPs"] = old["podIP"], old.get("podIPs") or [{"ip": old["podIP"]}]
     status["startTime"] = old.get("startTime") or stamp
-    if which == "Failed" and not observed.containers and not observed.sandboxes and not old.get("containerStatuses"):
+    if (
+        pod_phase == "Failed"
+        and not observed.containers
+        and not observed.sandboxes
+        and not old.get("containerStatuses")
+    ):
         # The pod was rejected, perhaps by an earlier agent. Omit container statuses, which would hide the reason.
         status["qosClass"] = qos_class(pod)
         status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED_CONDITIONS]
         return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
-    if which in FINAL_PHASES and not observed.any_running():
+    if pod_phase in FINAL_PHASES and not observed.any_running():
         _mark_waiting_as_terminated(pod, init, main)
     if init:
         status["initContainerStatuses"] = init

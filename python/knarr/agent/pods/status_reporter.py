@@ -1,5 +1,4 @@
-"""Sends the pods' statuses to the API as small patches. There is one request per pod at a time, and only the newest
-status is sent."""
+"""Sends each pod's newest status to the API as a small patch, one request at a time."""
 
 from __future__ import annotations
 
@@ -96,13 +95,9 @@ def is_urgent(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
 
 
 class Reporter:
-    """Sends one pod's status. New statuses are compared with what was sent, not with what the server returned. The
-    server may normalize values (a quantity, a null), which would cause endless patches. Changes by others
-    are detected by `owned_fields`.
+    """Sends one pod's status, and reverts changes that others make to its `owned_fields`.
 
-    `offer` sets a new status. `on_update` takes the API's object; if a controller changed the pod's status because
-    its node was silent, that is reverted. `run` sends. `flush` waits until the last status has been written (or is
-    obsolete).
+    A new status is compared with the last one sent. The server's copy is normalized, which would cause endless patches.
     """
 
     def __init__(self, client: Client, pod: Mapping[str, Any]) -> None:
@@ -111,13 +106,13 @@ class Reporter:
         self._namespace, self._name, self._uid = metadata["namespace"], metadata["name"], metadata["uid"]
         self._sent: Mapping[str, Any] = pod.get("status") or {}
         self._wanted: Mapping[str, Any] = self._sent
-        self._due: dict[str, Any] = {}
+        self._pending_patch: dict[str, Any] = {}
         self._latch = Latch()
         self._idle = asyncio.Event()
         self._idle.set()
         self._pod_is_gone = False
         self._flushing = False
-        self._offered = self._written = float("-inf")
+        self._offered_at = self._written_at = float("-inf")
         self._revision = 0
         self._compare_after_write = False
 
@@ -133,11 +128,11 @@ class Reporter:
             self._revert_foreign_changes(pod)
 
     def _revert_foreign_changes(self, pod: Mapping[str, Any]) -> None:
-        there = pod.get("status") or {}
-        if there.get("phase") in ("Succeeded", "Failed") or owned_fields(there) == owned_fields(self._sent):
+        stored = pod.get("status") or {}
+        if stored.get("phase") in ("Succeeded", "Failed") or owned_fields(stored) == owned_fields(self._sent):
             # A pod that has ended does not start again, whoever ended it.
             return
-        self._sent = there
+        self._sent = stored
         self._update_patch()
 
     def offer(self, status: Mapping[str, Any]) -> None:
@@ -146,10 +141,10 @@ class Reporter:
             self._update_patch()
 
     def _update_patch(self) -> None:
-        self._due = status_patch(self._sent, self._wanted)
-        if self._due and not self._pod_is_gone:
+        self._pending_patch = status_patch(self._sent, self._wanted)
+        if self._pending_patch and not self._pod_is_gone:
             if self._idle.is_set():
-                self._offered = time.monotonic()
+                self._offered_at = time.monotonic()
             self._idle.clear()
             self._latch.set()
 
@@ -161,32 +156,28 @@ class Reporter:
         await self._idle.wait()
 
     def _delay_seconds(self) -> float:
-        """Seconds until the status may be sent. An important change is sent at once, but not sooner than the interval
-        since the last write. A status that only describes progress waits for the next one."""
+        """Return the seconds until the next write. A status that is not urgent waits longer, for a newer one."""
         if self._flushing:
             return 0.0
-        until = self._written + INTERVAL_SECONDS
+        until = self._written_at + INTERVAL_SECONDS
         if not is_urgent(self._sent, self._wanted):
-            until = max(until, self._offered + PROGRESS_DELAY_SECONDS)
+            until = max(until, self._offered_at + PROGRESS_DELAY_SECONDS)
         return until - time.monotonic()
 
     async def run(self) -> None:
         backoff = Backoff(0.1, 10.0)
-        if self._due:  # A failed run has left a patch.
+        if self._pending_patch:  # A failed run has left a patch.
             self._latch.set()
         while not self._pod_is_gone:
             await self._latch.wait()
             while (pause := self._delay_seconds()) > 0:
                 await self._latch.wait(pause)  # a more urgent status may be offered meanwhile
-            wanted, patch = self._wanted, self._due
+            wanted, patch = self._wanted, self._pending_patch
             if patch:
-                answer: Mapping[str, Any] = {}
+                response: Mapping[str, Any] = {}
                 try:
-                    answer = await self._patch(patch)
-                except NotFound:
-                    self._pod_is_gone = True
-                except Conflict:
-                    # Another pod has this name now.
+                    response = await self._patch(patch)
+                except (NotFound, Conflict):  # A conflict means that another pod has this name now.
                     self._pod_is_gone = True
                 except ApiError as error:
                     log.warning(
@@ -197,14 +188,14 @@ class Reporter:
                     self._latch.set()
                     continue
                 backoff.reset()
-                self._written = time.monotonic()
+                self._written_at = time.monotonic()
                 self._sent = wanted
-                self._due = {} if wanted is self._wanted else status_patch(wanted, self._wanted)
-                self._revision = max(self._revision, revision(answer))
-                if self._compare_after_write and answer:
+                self._pending_patch = {} if wanted is self._wanted else status_patch(wanted, self._wanted)
+                self._revision = max(self._revision, revision(response))
+                if self._compare_after_write and response:
                     self._compare_after_write = False
-                    self._revert_foreign_changes(answer)
-            if self._pod_is_gone or not self._due:
+                    self._revert_foreign_changes(response)
+            if self._pod_is_gone or not self._pending_patch:
                 self._idle.set()
                 self._flushing = False
             else:

@@ -27,7 +27,7 @@ from knarr.kits.text.gofmt import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
-from .observed import CrashBackoff, Failure, ObservedState, Rejection, is_deleting
+from .observed import CrashBackoff, Failure, ObservedState, Rejection, is_deleting, log_name
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
 from .status import has_init_failed, next_restart_count, restart_count, should_restart
@@ -86,7 +86,7 @@ class Cleanup:
 
 @dataclass(frozen=True)
 class Forget:
-    """Everything has ended: report it, delete the object with grace period 0, remove records and logs."""
+    """Report the final status, delete the Pod object, and remove its sandboxes and logs."""
 
 
 @dataclass(frozen=True)
@@ -124,7 +124,6 @@ class _Plan:
 
 
 def grace_seconds(pod: Mapping[str, Any]) -> int:
-    """Return the pod's termination grace period."""
     metadata = pod["metadata"]
     value = metadata.get("deletionGracePeriodSeconds") if is_deleting(pod) else None
     if value is None:
@@ -206,9 +205,8 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
     plan = _Plan(_plan_pruning(observed), {}, wake)
     initialized = _plan_init_containers(pod, observed, now, plan)
     if not initialized and _init_failed_permanently(pod, observed):
-        return Decision(
-            (*_plan_pruning(observed), *_plan_termination(pod, observed).actions), plan.waiting, plan.wake_at
-        )
+        actions = *_plan_pruning(observed), *_plan_termination(pod, observed).actions
+        return Decision(actions, plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
         if observed.newest(container["name"]) is None and not observed.beyond_limit:
@@ -272,12 +270,11 @@ def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: 
     for container in spec.get("initContainers") or ():
         name = container["name"]
         current = observed.newest(name)
-        fresh = current is not None and _is_in_sandbox(observed.sandboxes[0], current)
-        running = fresh and current is not None and current.state is ContainerState.RUNNING
+        if current is not None and not _is_in_sandbox(observed.sandboxes[0], current):
+            current = None  # Init containers run again in each sandbox.
         if is_sidecar(container):
-            if running and current is not None:
-                kill = _kill_if_needed(pod, container, current, observed)
-                if kill is not None:
+            if current is not None and current.state is ContainerState.RUNNING:
+                if kill := _kill_if_needed(pod, container, current, observed):
                     plan.actions.append(kill)
                 probe = observed.probes.get(current.id)
                 started = probe.started if probe is not None else "startupProbe" not in container
@@ -290,13 +287,11 @@ def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: 
             return False
         if main_began:
             continue
-        if running:
-            return False
-        has_exited = fresh and current is not None and current.state is ContainerState.EXITED
-        if has_exited and not has_init_failed(pod, name, observed):
-            continue
-        if fresh and current is not None and not should_restart_init(pod, current):
-            return False
+        if current is not None:
+            if current.state is ContainerState.EXITED and not has_init_failed(pod, name, observed):
+                continue
+            if current.state is ContainerState.RUNNING or not should_restart_init(pod, current):
+                return False
         _plan_start(pod, container, observed, now, plan)
         return False
     return True
@@ -344,7 +339,7 @@ def _plan_start(
     pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan
 ) -> bool:
     """Add the container's start to the plan, or its wait. Returns whether it starts now."""
-    name, metadata = container["name"], pod["metadata"]
+    name = container["name"]
     if not observed.volumes_ready:
         # Sandbox and volumes are created concurrently; a container needs both.
         return False
@@ -361,8 +356,7 @@ def _plan_start(
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:
         backoff = CrashBackoff(CRASH_BACKOFF_FIRST, now)
     elif now < finished + held.delay:
-        where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
-        text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={where}"
+        text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={log_name(pod)}"
         until = finished + held.delay
         plan.waiting[name] = Failure("CrashLoopBackOff", text, until)
         plan.wake_at = min(plan.wake_at, until)

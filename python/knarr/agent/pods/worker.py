@@ -1,5 +1,4 @@
-"""Runs one pod, as one task: it observes the pod, asks `step` what to do, starts the actions, and reports the
-status.
+"""Runs one pod in one task: observes it, asks `step` what to do, starts the actions, and reports the status.
 
 The worker decides nothing itself. Whenever an action ends, it calls `step` again.
 """
@@ -13,6 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from knarr.kits.shares import TENANT
@@ -27,7 +27,7 @@ from . import interrupted, limits
 from . import step as steps
 from .actions import ContainerHistory, PodActions
 from .admission import demands
-from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished
+from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished, log_name, reported_statuses
 from .podspec import every_container, pod_dir
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
@@ -80,11 +80,8 @@ class PodWorker(PodActions):
     @property
     def is_settled(self) -> bool:
         """Whether the pod has finished, and there is nothing to do until it is deleted."""
-        return (
-            self._cleaned
-            and self._reporter.is_idle
-            and not (self._running_actions or self._gone or is_deleting(self.pod))
-        )
+        has_work = self._running_actions or self._gone or is_deleting(self.pod)
+        return self._cleaned and self._reporter.is_idle and not has_work
 
     # Inputs
 
@@ -128,7 +125,7 @@ class PodWorker(PodActions):
         """Terminate the pod at once. `signal` names the resource that it used too much of."""
         if self._rejection is None and (even_if_critical or not is_critical(self.pod)):
             metrics.EVICTIONS.increment(signal)
-            self._record_event("Warning", "Evicted", message)
+            self._warn("Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
     async def shut_down(self, grace_max: int) -> None:
@@ -200,18 +197,17 @@ class PodWorker(PodActions):
                     await asyncio.sleep(len(self._running_actions) * BATCH_SECONDS_PER_ACTION)
             self._end_operation()
         except Exception as failure:
-            self._record_event("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
+            self._warn("FailedSync", f"error syncing pod: {describe_error(failure)}")
             raise
 
     def _end_operation(self) -> None:
         if self._operation is not None:
             (kind, began), self._operation = self._operation, None
-            metrics.POD_WORKER.observe(
-                time.monotonic() - began, "kill" if self._gone or is_deleting(self.pod) else kind
-            )
+            kind = "kill" if self._gone or is_deleting(self.pod) else kind
+            metrics.POD_WORKER.observe(time.monotonic() - began, kind)
 
     def _sync(self, now: float) -> float:
-        """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
+        """Decide, report and start the actions. Returns the Unix time of the next sync."""
         self._shared.logs.observe(self.pod, self.containers.values())
         if self._unread_messages():
             # Read termination messages first: an exit is reported only once, and the cleanup removes the files.
@@ -279,10 +275,8 @@ class PodWorker(PodActions):
         for name in decision.waiting:
             if not self._histories[name].backoff_reported:
                 self._histories[name].backoff_reported = True
-                metadata = self.pod["metadata"]
-                where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
-                text = f"Back-off restarting failed container {name} in pod {where}"
-                self._record_event("Warning", "BackOff", text, name)
+                text = f"Back-off restarting failed container {name} in pod {log_name(self.pod)}"
+                self._warn("BackOff", text, name)
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
@@ -320,7 +314,7 @@ class PodWorker(PodActions):
         before, self._beyond_limit = self._beyond_limit, no_disk or self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
             what = "container" if self._is_blocked_by_limit() else "ephemeral container"
-            self._record_event("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
+            self._warn(limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
     def _sync_resize(self, now: float) -> float:
@@ -359,11 +353,8 @@ class PodWorker(PodActions):
 
     def has_refreshed(self, volume: str) -> bool:
         """Whether the volume has all changes that this worker has received."""
-        return (
-            self._volumes_due > 0
-            and ("volumes", "") not in self._running_actions
-            and volume not in self._outdated_volumes
-        )
+        is_pending = self._volumes_due <= 0 or ("volumes", "") in self._running_actions
+        return not is_pending and volume not in self._outdated_volumes
 
     async def _setup_volumes(self) -> None:
         shared = self._shared
@@ -375,9 +366,7 @@ class PodWorker(PodActions):
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:
-                self._record_event(
-                    "Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}'
-                )
+                self._warn("FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}')
         if errors and (self._volume_errors == {} or all(map(self._volumes.is_ready, errors))):
             # Mounted volumes stay as they are while a source is missing: containers go on with the old content.
             errors = {}
@@ -430,20 +419,15 @@ class PodWorker(PodActions):
                 probes.stop_liveness_probes()
 
     def _start_probes(self, container: Container, spec: Mapping[str, Any]) -> ContainerProbes:
-        def unhealthy(reason: str, text: str) -> None:
-            self._record_event("Warning", reason, text, spec["name"])
-
-        entries = (*(self._status.get("containerStatuses") or ()), *(self._status.get("initContainerStatuses") or ()))
-        before: Mapping[str, Any] = next(
-            (e for e in entries if e.get("containerID", "").endswith(f"://{container.id}")), {}
-        )
+        entries = reported_statuses(self._status)
+        before = next((e for e in entries if e.get("containerID", "").endswith(f"://{container.id}")), {})
         return ContainerProbes(
             self._shared.runtime,
             Target(container.id, self._address(), spec),
             container.started_at / 1e9,
             self._shared.clock,
             self._latch.set,
-            unhealthy,
+            partial(self._warn, container=spec["name"]),
             started=bool(before.get("started")),
             ready=bool(before.get("ready")),
             counts=self.probe_counts,

@@ -10,7 +10,8 @@ The order of released fields is public, so add new fields after a `KW_ONLY` mark
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
@@ -53,6 +54,16 @@ class RuntimeCallError(Exception):
         self.details = details or message
         self.not_found = not_found
         self.timed_out = timed_out
+
+
+@contextmanager
+def ignore_not_found() -> Iterator[None]:
+    """Suppress the error for a container, sandbox or image that does not exist."""
+    try:
+        yield
+    except RuntimeCallError as error:
+        if not error.not_found:
+            raise
 
 
 class ImagePullError(RuntimeCallError):
@@ -148,12 +159,12 @@ class Security:
 
 @dataclass(frozen=True)
 class Mount:
-    """A host path mounted into a container. propagation: "None", "HostToContainer" or "Bidirectional"."""
+    """A host path mounted into a container."""
 
     container_path: str
     host_path: str
     readonly: bool = False
-    propagation: str = "None"
+    propagation: str = "None"  # "None", "HostToContainer" or "Bidirectional"
     recursive_readonly: bool = False
     selinux_relabel: bool = False
     _: KW_ONLY
@@ -161,11 +172,11 @@ class Mount:
 
 @dataclass(frozen=True)
 class Device:
-    """A host device in a container. permissions: any of "r" (read), "w" (write) and "m" (mknod)."""
+    """A host device in a container."""
 
     container_path: str
     host_path: str
-    permissions: str = "rwm"
+    permissions: str = "rwm"  # any of "r" (read), "w" (write) and "m" (mknod)
 
 
 @dataclass(frozen=True)
@@ -199,12 +210,12 @@ class SandboxSpec:
 )  # fmt: skip
 @dataclass(frozen=True)
 class ContainerSpec:
-    """The request for a container. role: "init" exits before the others start, and "sidecar" outlives them."""
+    """The request for a container."""
 
     name: str
     attempt: int
     image: str
-    role: Literal["main", "init", "sidecar"] = "main"
+    role: Literal["main", "init", "sidecar"] = "main"  # "init" exits before the others start; "sidecar" outlives them.
     image_name: str = ""
     command: tuple[str, ...] = ()
     args: tuple[str, ...] = ()
@@ -324,7 +335,6 @@ class Runtime(Protocol):
     async def start_container(self, container_id: str) -> None: ...
     async def update_container(self, container_id: str, limits: Limits) -> None:
         """Change the limits of a running container. A value of 0 is left unchanged."""
-        ...
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None: ...
     async def remove_container(self, container_id: str) -> None: ...
@@ -345,10 +355,8 @@ class Runtime(Protocol):
     async def stats(self) -> Sequence[ContainerStats]: ...
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
         """Simulate a probe of a pod without a network. Returns None if the caller must connect itself."""
-        ...
 
     def events(self) -> AsyncIterator[str]:
         """Yield the ids of containers that exit. Ends at once if the runtime has no events."""
-        ...
 
     async def close(self) -> None: ...

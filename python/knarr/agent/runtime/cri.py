@@ -34,7 +34,7 @@ from . import (
     RuntimeInfo,
     Sandbox,
     SandboxSpec,
-    Security,
+    ignore_not_found,
 )
 from ._cri import cri_pb2 as pb
 from .cri_exec import ExecClient
@@ -59,7 +59,6 @@ _PROPAGATION = {
     "HostToContainer": pb.PROPAGATION_HOST_TO_CONTAINER,
     "Bidirectional": pb.PROPAGATION_BIDIRECTIONAL,
 }
-_PROTOCOLS = {"TCP": pb.TCP, "UDP": pb.UDP, "SCTP": pb.SCTP}
 
 
 class CriRuntime:
@@ -186,17 +185,10 @@ class CriRuntime:
         user = None
         if s.HasField("user") and s.user.HasField("linux"):
             user = (s.user.linux.uid, s.user.linux.gid, tuple(s.user.linux.supplemental_groups))
-        return Container(
-            id=s.id,
+        return _container_from_cri(
+            s,
             sandbox_id="",
-            name=s.metadata.name,
-            attempt=s.metadata.attempt,
-            state=_STATES.get(s.state, ContainerState.UNKNOWN),
-            created_at=s.created_at,
             image=s.image.user_specified_image or s.image.image,
-            image_ref=s.image_ref,
-            labels=dict(s.labels),
-            annotations=dict(s.annotations),
             started_at=s.started_at,
             finished_at=s.finished_at,
             exit_code=s.exit_code,
@@ -207,21 +199,8 @@ class CriRuntime:
         )
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
-        return [
-            Container(
-                id=c.id,
-                sandbox_id=c.pod_sandbox_id,
-                name=c.metadata.name,
-                attempt=c.metadata.attempt,
-                state=_STATES.get(c.state, ContainerState.UNKNOWN),
-                created_at=c.created_at,
-                image=c.image.image,
-                image_ref=c.image_ref,
-                labels=dict(c.labels),
-                annotations=dict(c.annotations),
-            )
-            async for c in self._list("ListContainers", "containers", labels)
-        ]
+        listed = self._list("ListContainers", "containers", labels)
+        return [_container_from_cri(c, sandbox_id=c.pod_sandbox_id, image=c.image.image) async for c in listed]
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         request = pb.ExecSyncRequest(container_id=container_id, cmd=command, timeout=timeout_seconds)
@@ -335,11 +314,8 @@ class CriRuntime:
         await self._channel.close()
 
     async def _call_ignoring_not_found(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:
-        try:
+        with ignore_not_found():
             await self._call(method, request, timeout_seconds)
-        except RuntimeCallError as error:
-            if not error.not_found:
-                raise
 
 
 def _configured_driver(config: Mapping[str, Any]) -> CgroupDriver:
@@ -365,6 +341,20 @@ def _sandbox_from_cri(s: Any, ips: tuple[str, ...]) -> Sandbox:
     )
 
 
+def _container_from_cri(c: Any, **details: Any) -> Container:
+    return Container(
+        id=c.id,
+        name=c.metadata.name,
+        attempt=c.metadata.attempt,
+        state=_STATES.get(c.state, ContainerState.UNKNOWN),
+        created_at=c.created_at,
+        image_ref=c.image_ref,
+        labels=dict(c.labels),
+        annotations=dict(c.annotations),
+        **details,
+    )
+
+
 def _image_from_cri(i: Any) -> Image:
     return Image(
         id=i.id,
@@ -387,10 +377,6 @@ def _namespace_option(n: Namespaces) -> Any:
     )
 
 
-def _selinux_option(security: Security) -> Any:
-    return pb.SELinuxOption(**asdict(security.selinux)) if security.selinux else None
-
-
 def _security_profile(profile: str) -> Any:
     kind, _, reference = profile.partition(":")
     return pb.SecurityProfile(profile_type=kind, localhost_ref=reference)
@@ -400,8 +386,19 @@ def _int64(value: int | None) -> Any:
     return None if value is None else pb.Int64Value(value=value)
 
 
-def _groups_policy(security: Security) -> Any:
-    return pb.Strict if security.supplemental_groups_strict else pb.Merge
+def _common_security(spec: SandboxSpec | ContainerSpec) -> dict[str, Any]:
+    """Return the fields that the security contexts of sandboxes and containers have in common."""
+    security = spec.security
+    return {
+        "namespace_options": _namespace_option(spec.namespaces),
+        "run_as_user": _int64(security.user),
+        "run_as_group": _int64(security.group),
+        "supplemental_groups": security.supplemental_groups,
+        "supplemental_groups_policy": pb.Strict if security.supplemental_groups_strict else pb.Merge,
+        "privileged": security.privileged,
+        "seccomp": _security_profile(security.seccomp),
+        "selinux_options": pb.SELinuxOption(**asdict(security.selinux)) if security.selinux else None,
+    }
 
 
 def _linux_resources(limits: Limits) -> Any:
@@ -416,36 +413,17 @@ def _linux_resources(limits: Limits) -> Any:
 
 
 def sandbox_config(spec: SandboxSpec) -> Any:
-    """The CRI's PodSandboxConfig."""
-    security = spec.security
     return pb.PodSandboxConfig(
         metadata=pb.PodSandboxMetadata(name=spec.name, uid=spec.uid, namespace=spec.namespace, attempt=spec.attempt),
         hostname=spec.hostname,
         log_directory=spec.log_directory,
         dns_config=pb.DNSConfig(servers=spec.dns_servers, searches=spec.dns_searches, options=spec.dns_options),
-        port_mappings=[
-            pb.PortMapping(
-                protocol=_PROTOCOLS[p.protocol],
-                container_port=p.container_port,
-                host_port=p.host_port,
-                host_ip=p.host_ip,
-            )
-            for p in spec.ports
-        ],
+        port_mappings=[pb.PortMapping(**asdict(port)) for port in spec.ports],
         labels=dict(spec.labels),
         annotations=dict(spec.annotations),
         linux=pb.LinuxPodSandboxConfig(
             cgroup_parent=spec.cgroup_parent,
-            security_context=pb.LinuxSandboxSecurityContext(
-                namespace_options=_namespace_option(spec.namespaces),
-                run_as_user=_int64(security.user),
-                run_as_group=_int64(security.group),
-                supplemental_groups=security.supplemental_groups,
-                supplemental_groups_policy=_groups_policy(security),
-                privileged=security.privileged,
-                seccomp=_security_profile(security.seccomp),
-                selinux_options=_selinux_option(security),
-            ),
+            security_context=pb.LinuxSandboxSecurityContext(**_common_security(spec)),
             sysctls=dict(spec.sysctls),
             overhead=_linux_resources(spec.overhead),
             resources=_linux_resources(spec.limits),
@@ -454,7 +432,6 @@ def sandbox_config(spec: SandboxSpec) -> Any:
 
 
 def container_config(spec: ContainerSpec) -> Any:
-    """The CRI's ContainerConfig."""
     security = spec.security
     return pb.ContainerConfig(
         metadata=pb.ContainerMetadata(name=spec.name, attempt=spec.attempt),
@@ -474,10 +451,7 @@ def container_config(spec: ContainerSpec) -> Any:
             )
             for m in spec.mounts
         ],
-        devices=[
-            pb.Device(container_path=d.container_path, host_path=d.host_path, permissions=d.permissions)
-            for d in spec.all_devices
-        ],
+        devices=[pb.Device(**asdict(device)) for device in spec.all_devices],
         labels=dict(spec.labels),
         annotations=dict(spec.annotations),
         log_path=spec.log_path,
@@ -490,20 +464,13 @@ def container_config(spec: ContainerSpec) -> Any:
                 capabilities=pb.Capability(
                     add_capabilities=security.add_capabilities, drop_capabilities=security.drop_capabilities
                 ),
-                privileged=security.privileged,
-                namespace_options=_namespace_option(spec.namespaces),
-                run_as_user=_int64(security.user),
-                run_as_group=_int64(security.group),
                 run_as_username=security.username,
                 readonly_rootfs=security.readonly_rootfs,
-                supplemental_groups=security.supplemental_groups,
-                supplemental_groups_policy=_groups_policy(security),
                 no_new_privs=security.no_new_privs,
                 masked_paths=security.masked_paths,
                 readonly_paths=security.readonly_paths,
-                seccomp=_security_profile(security.seccomp),
                 apparmor=_security_profile(security.apparmor) if security.apparmor else None,
-                selinux_options=_selinux_option(security),
+                **_common_security(spec),
             ),
         ),
     )

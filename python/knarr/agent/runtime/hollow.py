@@ -57,11 +57,11 @@ class HollowRuntime:
         annotations: Callable[[str], Mapping[str, str] | None] = lambda uid: None,
     ) -> None:
         self._annotations = annotations
-        self._used: dict[str, tuple[int, int]] = {}  # each container's last sample time and CPU time
+        self._cpu_samples: dict[str, tuple[int, int]] = {}  # each container's last sample time and CPU time
         self._sandboxes: dict[str, Sandbox] = {}
-        self._taken: set[tuple[str, int]] = set()  # each sandbox's pod uid and attempt
+        self._sandbox_keys: set[tuple[str, int]] = set()  # each sandbox's pod uid and attempt
         self._containers: dict[str, Container] = {}
-        self._ends: dict[str, tuple[float, int]] = {}
+        self._planned_exits: dict[str, tuple[float, int]] = {}
         self._events: asyncio.Queue[str] = asyncio.Queue()
         network = ip_network(cluster_cidr)
         begin = zlib.crc32(node.encode())
@@ -71,7 +71,7 @@ class HollowRuntime:
         return RuntimeInfo("hollow", "1")
 
     async def run_sandbox(self, spec: SandboxSpec) -> str:
-        if (spec.uid, spec.attempt) in self._taken:
+        if (spec.uid, spec.attempt) in self._sandbox_keys:
             raise RuntimeCallError(f"sandbox {spec.name} attempt {spec.attempt} exists")
         ips = () if spec.namespaces.host_network else (next(self._addresses),)
         made = Sandbox(
@@ -87,7 +87,7 @@ class HollowRuntime:
             annotations=dict(spec.annotations),
         )
         self._sandboxes[made.id] = made
-        self._taken.add((made.uid, made.attempt))
+        self._sandbox_keys.add((made.uid, made.attempt))
         return made.id
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
@@ -102,7 +102,7 @@ class HollowRuntime:
         await self.stop_sandbox(sandbox_id)
         gone = self._sandboxes.pop(sandbox_id, None)
         if gone is not None:
-            self._taken.discard((gone.uid, gone.attempt))
+            self._sandbox_keys.discard((gone.uid, gone.attempt))
         for container in [c for c in self._containers.values() if c.sandbox_id == sandbox_id]:
             await self.remove_container(container.id)
 
@@ -132,7 +132,7 @@ class HollowRuntime:
         )
         ends = _planned_exit(spec, sandbox)
         if ends is not None:
-            self._ends[made.id] = ends
+            self._planned_exits[made.id] = ends
         self._containers[made.id] = made
         return made.id
 
@@ -141,8 +141,8 @@ class HollowRuntime:
         if found.state is not ContainerState.CREATED:
             raise RuntimeCallError(f"container {container_id} is {found.state.value}, not created")
         self._containers[container_id] = replace(found, state=ContainerState.RUNNING, started_at=time.time_ns())
-        if container_id in self._ends:
-            seconds, code = self._ends.pop(container_id)
+        if container_id in self._planned_exits:
+            seconds, code = self._planned_exits.pop(container_id)
             asyncio.get_running_loop().call_later(seconds, self._exit, container_id, code)
 
     async def update_container(self, container_id: str, limits: Limits) -> None:
@@ -163,8 +163,8 @@ class HollowRuntime:
 
     async def remove_container(self, container_id: str) -> None:
         await self.stop_container(container_id, 0)
-        self._ends.pop(container_id, None)
-        self._used.pop(container_id, None)
+        self._planned_exits.pop(container_id, None)
+        self._cpu_samples.pop(container_id, None)
         self._containers.pop(container_id, None)
 
     async def container(self, container_id: str) -> Container:
@@ -218,12 +218,15 @@ class HollowRuntime:
 
     def _simulate_stats(self, container: Container, now: int) -> ContainerStats:
         sandbox = self._sandboxes[container.sandbox_id]
-        told = self._annotations(sandbox.uid)
-        told = sandbox.annotations if told is None else told
-        cpu, memory = _annotated_quantity(told, CPU, CPU_USED), int(_annotated_quantity(told, MEMORY, MEMORY_USED))
-        before, used = self._used.get(container.id, (container.started_at, 0))
+        annotations = self._annotations(sandbox.uid)
+        annotations = sandbox.annotations if annotations is None else annotations
+        cpu, memory = (
+            _annotated_quantity(annotations, CPU, CPU_USED),
+            int(_annotated_quantity(annotations, MEMORY, MEMORY_USED)),
+        )
+        before, used = self._cpu_samples.get(container.id, (container.started_at, 0))
         used += int((now - before) * cpu)
-        self._used[container.id] = (now, used)
+        self._cpu_samples[container.id] = (now, used)
         return ContainerStats(container.id, now, used, memory, memory, 0, int(cpu * 1_000_000_000))
 
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
@@ -250,12 +253,12 @@ def _planned_exit(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int
         raise RuntimeCallError(f"annotations {EXIT_CODE} and {EXIT_AFTER}: {error}") from None
 
 
-def _annotated_quantity(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fraction:
+def _annotated_quantity(annotations: Mapping[str, str], name: str, default: Fraction) -> Fraction:
     """Return the quantity in an annotation, or the default if it is missing or invalid."""
     try:
-        return max(quantity(annotations[name]), Fraction(0)) if name in annotations else usual
+        return max(quantity(annotations[name]), Fraction(0)) if name in annotations else default
     except ValueError:
-        return usual
+        return default
 
 
 def _matches_labels(labels: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:

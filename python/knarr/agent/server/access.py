@@ -62,10 +62,9 @@ def is_trusted(groups: Sequence[str], path: str) -> bool:
 def subresources(path: str) -> list[str]:
     """The subresources of `nodes` that a path belongs to. Access to one of them is enough."""
     first = next(iter(path_segments(path)), "")
-    return [
-        *([_FINE_GRAINED_SUBRESOURCES[first]] if first in _FINE_GRAINED_SUBRESOURCES else ()),
-        _DEDICATED_SUBRESOURCES.get(first, "proxy"),
-    ]
+    if first in _FINE_GRAINED_SUBRESOURCES:
+        return [_FINE_GRAINED_SUBRESOURCES[first], "proxy"]
+    return [_DEDICATED_SUBRESOURCES.get(first, "proxy")]
 
 
 class Access:
@@ -73,42 +72,42 @@ class Access:
 
     def __init__(self, client: Client, node: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._client, self._node, self._clock = client, node, clock
-        self._kept: dict[Any, tuple[float, Any]] = {}
+        self._cache: dict[Any, tuple[float, Any]] = {}
         self._reviews = asyncio.Semaphore(REVIEWS_MAX)
         self._caches_tokens_from = clock()
 
     def forget_tokens(self) -> None:
         """Clear the cache after a key or host was removed. Caching pauses for a while, because a master may learn of
         the removal later than this node."""
-        self._kept = {key: kept for key, kept in self._kept.items() if not isinstance(kept[1], UserInfo)}
+        self._cache = {key: cached for key, cached in self._cache.items() if not isinstance(cached[1], UserInfo)}
         self._caches_tokens_from = self._clock() + TOKEN_SECONDS
 
-    async def check(self, asker: UserInfo, headers: Mapping[str, str], method: str, path: str) -> Denial | None:
+    async def check(self, user: UserInfo, headers: Mapping[str, str], method: str, path: str) -> Denial | None:
         """Why the request is denied, or None. headers: names in lower case."""
-        if is_trusted(asker.groups, path):
+        if is_trusted(user.groups, path):
             return None
-        if asker.name == ANONYMOUS:
+        if user.name == ANONYMOUS:
             kind, _, token = headers.get("authorization", "").partition(" ")
             known = await self._authenticate(token.strip()) if kind.lower() == "bearer" and token.strip() else None
             if known is None:
                 return Denial(401, "Unauthorized")
-            asker = known
+            user = known
         verb, wanted = _VERBS.get(method, ""), subresources(path)
         for subresource in wanted:
             try:
-                if await self._authorize(asker, verb, subresource):
+                if await self._authorize(user, verb, subresource):
                     return None
             except ApiError:
-                where = f"user={asker.name}, verb={verb}, resource=nodes, subresource={subresource}"
+                where = f"user={user.name}, verb={verb}, resource=nodes, subresource={subresource}"
                 return Denial(500, f"Authorization error ({where})")
-        where = f"user={asker.name}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(wanted)}]"
+        where = f"user={user.name}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(wanted)}]"
         return Denial(403, f"Forbidden ({where})\n")
 
     async def _authenticate(self, token: str) -> UserInfo | None:
         key = hashlib.sha256(token.encode()).digest()
-        if (kept := self._cached_answer(key)) is not None:
-            assert isinstance(kept, UserInfo)
-            return kept
+        if (cached := self._cached_answer(key)) is not None:
+            assert isinstance(cached, UserInfo)
+            return cached
         body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
         try:
             status = await self._create_review(TOKEN_REVIEWS, body)
@@ -116,17 +115,17 @@ class Access:
             return None
         if not status.get("authenticated"):
             return None
-        user = status.get("user") or {}
-        extra = tuple((name, tuple(values)) for name, values in sorted((user.get("extra") or {}).items()))
-        asker = UserInfo(user.get("username", ""), tuple(user.get("groups") or ()), user.get("uid") or "", extra)
+        info = status.get("user") or {}
+        extra = tuple((name, tuple(values)) for name, values in sorted((info.get("extra") or {}).items()))
+        user = UserInfo(info.get("username", ""), tuple(info.get("groups") or ()), info.get("uid") or "", extra)
         if self._clock() >= self._caches_tokens_from:
-            self._cache_answer(key, TOKEN_SECONDS, asker)
-        return asker
+            self._cache_answer(key, TOKEN_SECONDS, user)
+        return user
 
-    async def _authorize(self, asker: UserInfo, verb: str, subresource: str) -> bool:
-        key = (asker, verb, subresource)
-        if (kept := self._cached_answer(key)) is not None:
-            return bool(kept)
+    async def _authorize(self, user: UserInfo, verb: str, subresource: str) -> bool:
+        key = (user, verb, subresource)
+        if (cached := self._cached_answer(key)) is not None:
+            return bool(cached)
         attributes = {
             "verb": verb,
             "version": "v1",
@@ -135,10 +134,10 @@ class Access:
             "name": self._node,
         }
         spec = {
-            "user": asker.name,
-            "groups": list(asker.groups),
-            "uid": asker.uid,
-            "extra": {name: list(values) for name, values in asker.extra},
+            "user": user.name,
+            "groups": list(user.groups),
+            "uid": user.uid,
+            "extra": {name: list(values) for name, values in user.extra},
             "resourceAttributes": attributes,
         }
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
@@ -152,11 +151,11 @@ class Access:
             return (await self._client.create(resource, body)).get("status") or {}
 
     def _cached_answer(self, key: Any) -> Any:
-        until, answer = self._kept.get(key, (0.0, None))
+        until, answer = self._cache.get(key, (0.0, None))
         return answer if self._clock() < until else None
 
     def _cache_answer(self, key: Any, seconds: float, answer: Any) -> None:
-        self._kept.pop(key, None)
-        while len(self._kept) >= ANSWERS_MAX:
-            del self._kept[next(iter(self._kept))]
-        self._kept[key] = (self._clock() + seconds, answer)
+        self._cache.pop(key, None)
+        while len(self._cache) >= ANSWERS_MAX:
+            del self._cache[next(iter(self._cache))]
+        self._cache[key] = (self._clock() + seconds, answer)

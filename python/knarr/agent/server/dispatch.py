@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, pump
@@ -18,9 +20,6 @@ from .handlers import Handlers, Response, StreamResponse, Upgrade
 from .shares import StreamShares, pod_namespace, tenant_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
     from knarr._core import NodeServer
 
 log = logging.getLogger(__name__)
@@ -30,7 +29,7 @@ _TEXT = "text/plain; charset=utf-8"
 
 
 class Bridge:
-    """The core invokes `call` on any thread. Everything else runs in the event loop that created the bridge."""
+    """Serves requests in the event loop that created it. The core invokes `call` on any thread."""
 
     def __init__(self, handlers: Handlers, access: Access) -> None:
         self._handlers, self._access = handlers, access
@@ -46,20 +45,20 @@ class Bridge:
             self._tasks.spawn(self._serve(call), call.request.path)
 
     async def _serve(self, call: Any) -> None:
-        answer, handling = None, asyncio.ensure_future(self._handle(call))
+        response, handling = None, asyncio.ensure_future(self._handle(call))
         try:
             while not (await asyncio.wait((handling,), timeout=CLIENT_CHECK_SECONDS))[0]:
                 if call.closed:
                     return
-            answer = handling.result()
-            await self._send(call, answer)
+            response = handling.result()
+            await self._send(call, response)
         except Exception:
-            if answer is None:  # Respond, or the client would hang: the failed task still references the call.
+            if response is None:  # Respond, or the client would hang: the failed task still references the call.
                 call.respond(500, _TEXT, b"Internal Server Error\n")
             raise
         finally:
             handling.cancel()
-            if not isinstance(answer, Upgrade):  # An upgraded session continues in the core, which closes the call.
+            if not isinstance(response, Upgrade):  # An upgraded session continues in the core, which closes the call.
                 self._streams.release(call)
 
     async def _handle(self, call: Any) -> Response | StreamResponse | Upgrade:
@@ -67,16 +66,16 @@ class Bridge:
         query: dict[str, list[str]] = {}
         for name, value in request.query:
             query.setdefault(name, []).append(value)
-        asker = UserInfo(request.user.name, tuple(request.user.groups))
-        if (denied := await self._access.check(asker, request.headers, request.method, request.path)) is not None:
+        user = UserInfo(request.user.name, tuple(request.user.groups))
+        if (denied := await self._access.check(user, request.headers, request.method, request.path)) is not None:
             return Response(denied.code, _TEXT, denied.message.encode())
         if (namespace := pod_namespace(request.path)) and not self._streams.admit(namespace, call):
             return Response(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
         TENANT.set(tenant_of(request.path, request.query))
         return await self._handlers.handle(request.method, request.path, query)
 
-    async def _send(self, call: Any, answer: Response | StreamResponse | Upgrade) -> None:
-        match answer:
+    async def _send(self, call: Any, response: Response | StreamResponse | Upgrade) -> None:
+        match response:
             case Response(code, content_type, body):
                 call.respond(code, content_type, body)
             case Upgrade(url):
@@ -85,7 +84,7 @@ class Bridge:
                 TENANT.set(tenant_of(call.request.path, call.request.query))
                 call.begin(200, content_type)
                 try:
-                    await pump(call, answer.chunks)
+                    await pump(call, response.chunks)
                 except OSError as error:
                     log.info("a log ended early", extra={"error": error})
                 finally:
@@ -143,14 +142,14 @@ class NodeApi:
 
     async def _watch_certificate(self, certificate: Path, reload: Callable[[], None]) -> None:
         """Reload the certificate whenever its file changes."""
-        shown = _mtime_ns(certificate)
+        loaded_mtime = _mtime_ns(certificate)
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
-            if (now := _mtime_ns(certificate)) == shown:
+            if (now := _mtime_ns(certificate)) == loaded_mtime:
                 continue
             try:
                 reload()
-                shown = now
+                loaded_mtime = now
                 report_healthy()
             except (OSError, ValueError) as error:  # The key may not be written yet, so the next check retries.
                 log.warning("could not load the renewed certificate", extra={"error": error})

@@ -1,5 +1,4 @@
-"""The node's HTTPS API, as a kubelet has it on port 10250. The handlers know nothing about
-sockets or TLS.
+"""The routes of kubelet's API on port 10250. The handlers know nothing about sockets or TLS.
 
 | path | answer |
 | --- | --- |
@@ -85,7 +84,6 @@ class PodView(Protocol):
     @property
     def probe_counts(self) -> Mapping[tuple[str, str, str], int]:
         """The number of probe runs, by container, kind of probe and result."""
-        ...
 
     async def volume_statistics(self) -> list[dict[str, Any]]: ...
 
@@ -123,7 +121,7 @@ class Handlers:
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
         parts = path_segments(path)
-        # Authorization went by the method, so reject others: the verb `delete` must not read pods or run commands.
+        # Reject other methods, or a user with only the verb `delete` could read pods and run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
             return _text_response(405, "405: Method Not Allowed")
         try:
@@ -186,7 +184,7 @@ class Handlers:
                 return StreamResponse("application/x-tar", await self.export(digest))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
                 view = self._find_pod(namespace, pod, rest[0] if len(rest) == 2 else "")
-                return await self._stream(verb, view, rest[-1], query)
+                return await self._exec_or_attach(verb, view, rest[-1], query)
             case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
                 return await self._port_forward(self._find_pod(namespace, pod, rest[0] if rest else ""), query)
         return _text_response(404, "404 page not found\n")
@@ -252,9 +250,8 @@ class Handlers:
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
             # Follow `lastState`. During a back-off, it names the container that exited most recently.
-            last = ((_container_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get(
-                "containerID"
-            ) or ""
+            terminated = (_container_status(view.pod, name).get("lastState") or {}).get("terminated") or {}
+            last = terminated.get("containerID") or ""
             found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
             if not found:
                 raise ValueError(f"previous terminated {where} not found")
@@ -282,7 +279,7 @@ class Handlers:
         readers = self._readers.setdefault(view.pod["metadata"]["namespace"], Readers())
         return StreamResponse("text/plain", read(path, options, running, readers))
 
-    async def _stream(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
+    async def _exec_or_attach(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
         container = self._find_container(view, name)
         if container.state is not ContainerState.RUNNING:
             raise LookupError(f'container not found ("{name}")')

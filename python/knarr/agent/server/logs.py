@@ -12,7 +12,6 @@ import asyncio
 import calendar
 import gzip
 import json
-import logging
 import os
 import shutil
 import time
@@ -26,8 +25,6 @@ from typing import BinaryIO
 from knarr.kits.text.timestamps import format_nanoseconds, parse_time
 
 from ..volumes.disk_queue import DiskQueue
-
-log = logging.getLogger(__name__)
 
 BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
@@ -83,8 +80,8 @@ def _normalize_timestamp(stamp: bytes) -> str:
     """Normalize a line's timestamp to the format of `format_cri_time`."""
     text = stamp.decode(errors="replace")
     if text.endswith("Z"):
-        head, dot, fraction = text[:-1].partition(".")
-        return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0') if dot else '0' * _FRACTION_DIGITS}Z"
+        head, _, fraction = text[:-1].partition(".")
+        return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0')}Z"
     try:
         return format_cri_time(parse_time(text[:26] + text[-6:]).timestamp())
     except ValueError:
@@ -191,26 +188,26 @@ class Readers:
 async def read(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
 ) -> AsyncIterator[bytes]:
-    """The chunks of the response. running(): whether the container is still writing. Raises FileNotFoundError."""
-    cut, readers = _LineFilter(options), readers or Readers()
+    """Stream a log. `running` tells whether its container may still write. Raises FileNotFoundError."""
+    lines, readers = _LineFilter(options), readers or Readers()
     file: BinaryIO = path.open("rb")
     readers.count += 1
     try:
         # without follow, the response is the log at the time of the request; later lines are not included
-        whole = os.fstat(file.fileno()).st_size
+        initial_size = os.fstat(file.fileno()).st_size
         if options.tail is not None:
-            file.seek(await readers.disk.run(partial(tail_offset, file, options.tail, whole)))
+            file.seek(await readers.disk.run(partial(tail_offset, file, options.tail, initial_size)))
         idle = 0
         while True:
             # Check this before reading, so that everything written before the container ended is still read.
             alive = await running() if options.follow and idle % 10 == 0 else options.follow
-            left = (os.fstat(file.fileno()).st_size if options.follow else whole) - file.tell()
-            chunk = await readers.disk.run(partial(cut.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
+            left = (os.fstat(file.fileno()).st_size if options.follow else initial_size) - file.tell()
+            chunk = await readers.disk.run(partial(lines.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
             if chunk is not None:
                 idle = 0
                 if chunk:
                     yield chunk
-                if cut.full:
+                if lines.full:
                     return
                 continue
             if not alive:
@@ -219,7 +216,7 @@ async def read(
             replaced = _open_if_rotated(path, file)
             if replaced is not None:
                 file.close()
-                file, cut.rest = replaced, b""
+                file, lines.rest = replaced, b""
                 continue
             await asyncio.sleep(max(FOLLOW_SECONDS, readers.count / CHECKS_PER_SECOND_MAX))
     finally:

@@ -159,17 +159,17 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             start = container.started_at / 1e9
             add("container_start_time_seconds", "gauge", "Start time, seconds since 1970", labels, start, at)
             add("container_last_seen", "gauge", "Last time a container was seen", labels, at / 1e9, at)
-            if (accounts := pod.counters.get(container.id)) is not None:
-                add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, accounts.memory, at)
-                add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, accounts.cache, at)
-                periods, cut = accounts.periods, accounts.throttled_periods
+            if (cgroup := pod.counters.get(container.id)) is not None:
+                add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, cgroup.memory, at)
+                add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, cgroup.cache, at)
+                periods, cut = cgroup.periods, cgroup.throttled_periods
                 add("container_cpu_cfs_periods_total", "counter", "Elapsed enforcement periods", labels, periods, at)
                 add("container_cpu_cfs_throttled_periods_total", "counter", "Throttled periods", labels, cut, at)
-                lost = accounts.throttled_ns / 1e9
+                lost = cgroup.throttled_ns / 1e9
                 add("container_cpu_cfs_throttled_seconds_total", "counter", "Time throttled", labels, lost, at)
-                if accounts.swap is not None:
-                    add("container_memory_swap", "gauge", "Bytes of swap in use", labels, accounts.swap, at)
-                for disk in accounts.disks:
+                if cgroup.swap is not None:
+                    add("container_memory_swap", "gauge", "Bytes of swap in use", labels, cgroup.swap, at)
+                for disk in cgroup.disks:
                     add_disk(labels, disk, at)
             limits = (specs.get(container.name, {}).get("resources") or {}).get("limits") or {}
             memory = whole(amount(limits, "memory"))
@@ -177,10 +177,10 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             if cores := milli(amount(limits, "cpu")):
                 add("container_spec_cpu_period", "gauge", "CPU period in microseconds", labels, 100_000, at)
                 add("container_spec_cpu_quota", "gauge", "CPU quota in microseconds", labels, cores * 100, at)
-        box = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": pod.sandbox_image}
-        box |= {"name": pod.sandbox, **pod.labels}
+        sandbox_labels = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": pod.sandbox_image}
+        sandbox_labels |= {"name": pod.sandbox, **pod.labels}
         for interface in pod.interfaces:
-            labels = {**box, "interface": interface.name}
+            labels = {**sandbox_labels, "interface": interface.name}
             for direction, counts in (("receive", interface[1:5]), ("transmit", interface[5:9])):
                 words = ("bytes", "packets", "errors", "packets_dropped")
                 for word, count in zip(words, counts, strict=True):

@@ -72,12 +72,12 @@ def _certificate_metrics(config: AgentConfig) -> list[Family]:
             left = int(expiry[name] - time.time())
             families.append(gauge(f"kubelet_certificate_manager_{use}_ttl_seconds", "Time until it expires.", left))
     if config.renewal_failures is not None:
-        samples = [Sample({}, _count(config.renewal_failures))]
+        samples = [Sample({}, _read_count(config.renewal_failures))]
         families += [Family(name, "counter", "Renewals that failed.", samples) for name in _RENEWAL_ERRORS]
     return families
 
 
-def _count(file: Path) -> int:
+def _read_count(file: Path) -> int:
     try:
         return int(file.read_text())
     except (OSError, ValueError):

@@ -1,7 +1,7 @@
 """The volumes of one pod: sets them up, updates them, unmounts them.
 
 Knows the pod's spec and the objects that it uses, as values. Does not know the API or the runtime. Each volume type
-is one file. The pod's worker uses only `PodVolumes`.
+has a class. The pod's worker uses only `PodVolumes`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class MountLost(ConfigError):
     """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
 
 
-def create_volume(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
+def create_volume(volume: Mapping[str, Any], context: Context) -> Volume:
     """Create the object for a volume's type. Raises VolumeError if the type is unsupported."""
     name = volume["name"]
     for kind in PLUGINS:
@@ -86,13 +86,12 @@ def unused_volumes(pod: Mapping[str, Any]) -> set[str]:
 
 
 class PodVolumes:
-    """All volumes of a pod. `update` replaces the pod in the context when it changes (for example its labels).
-    disk: runs everything that changes the pod's directory."""
+    """All volumes of a pod. Every change to the pod's directory goes through the queue `disk`."""
 
     def __init__(self, context: Context, pools: Pools | None = None) -> None:
         self._context, self._pools = context, pools or Pools()
         self._propagated = propagation.propagated_volumes(context.pod)
-        self._volumes: dict[str, Volume | FilesVolume] = {}
+        self._volumes: dict[str, Volume] = {}
         self._ready: set[str] = set()
         self.disk = DiskQueue()
 
@@ -156,15 +155,13 @@ class PodVolumes:
 
     async def teardown(self) -> None:
         """Wait for pending disk work, then unmount and remove the pod's directory. Raises OSError."""
-        with measure.time_operation(
-            "volume_unmount", lambda: [plugin for plugin, is_ready in self.states() if is_ready]
-        ):
+        with measure.time_operation("volume_unmount", lambda: [plugin for plugin, ready in self.states() if ready]):
             await self._teardown()
 
     async def _teardown(self) -> None:
         context = self._context
         if context.csi is not None and context.csi.has_volumes(uid := context.pod["metadata"]["uid"]):
-            await self.disk.run(lambda: None)
+            await self.disk.run(lambda: None)  # Wait for the queued work.
             try:
                 await context.csi.release(uid)
             except (VolumeError, OSError) as error:

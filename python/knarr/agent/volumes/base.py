@@ -1,11 +1,12 @@
-"""The common parts of all volumes: the interface, its inputs and the errors."""
+"""The common parts of all volumes: their base class and its inputs."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from knarr._released import accepts_legacy_order
 
@@ -17,11 +18,9 @@ from .errors import VolumeError
 
 
 class File(NamedTuple):
-    """Content, permission bits, and the owner (None: root)."""
-
     data: bytes
     mode: int
-    uid: int | None = None
+    uid: int | None = None  # None means root.
 
 
 class Budget:
@@ -60,17 +59,17 @@ class Budget:
 
 
 class Token(NamedTuple):
-    """A bound ServiceAccount token; renew_at in wall seconds."""
+    """A bound ServiceAccount token."""
 
     value: str
-    renew_at: float
+    renew_at: float  # Unix time
 
 
 TokenSource = Callable[[str, int], Awaitable[Token]]
-"""(audience, expiration seconds) -> token of the pod's service account. Raises VolumeError."""
+"""Returns a token of the pod's ServiceAccount, given its audience and its lifetime in seconds. Raises VolumeError."""
 
 VolumeLookup = Callable[[str], Awaitable[Mapping[str, Any]]]
-"""Name of a claim -> its PersistentVolume. Raises VolumeError."""
+"""Returns the PersistentVolume of the named claim. Raises VolumeError."""
 
 
 async def _no_volume(claim: str) -> Mapping[str, Any]:
@@ -111,7 +110,7 @@ class Context:
         return self.pod_dir / "volumes" / f"kubernetes.io~{plugin}" / volume
 
 
-class Volume(Protocol):
+class Volume:
     """One volume of one pod. Containers mount `path`."""
 
     path: Path
@@ -120,19 +119,17 @@ class Volume(Protocol):
 
     async def fetch(self, budget: Budget) -> None:
         """Get what `setup` needs from the API. Raises VolumeError."""
-        ...
 
     def setup(self) -> None:
         """Create, update or repair the volume. Idempotent. Blocks. Raises VolumeError or OSError."""
-        ...
 
     def renew_at(self) -> float:
-        """Wall seconds at which `setup` must run again; infinity: never."""
-        ...
+        """Return the Unix time at which the volume must be refreshed, or infinity."""
+        return math.inf
 
     def usage_limit(self) -> int | None:
-        """The size limit on disk in bytes; None: unlimited, or enforced by the kernel."""
-        ...
+        """Return the size limit in bytes that eviction enforces, or None."""
+        return None
 
 
 def mode_of(item: Mapping[str, Any], default: int) -> int:

@@ -1,5 +1,4 @@
-"""persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to: a path or device of this node, or a
-CSI or NFS volume.
+"""persistentVolumeClaim: mounts the claim's PersistentVolume, which is a local path or device, CSI or NFS.
 
 The directory of a `local-path` volume is created at its first use, and never again; see local_volumes.py.
 """
@@ -14,7 +13,7 @@ from typing import Any
 
 from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
-from .base import Budget, Context
+from .base import Budget, Context, Volume
 from .csi.volume import CsiVolume
 from .errors import VolumeError
 from .host_path import HostPath
@@ -47,7 +46,7 @@ def _has_run(status: Mapping[str, Any]) -> bool:
     return False
 
 
-class Claim:
+class Claim(Volume):
     """A persistentVolumeClaim volume. name: the claim's name in the pod's namespace."""
 
     def __init__(self, name: str, read_only: bool, context: Context) -> None:
@@ -188,6 +187,3 @@ class Claim:
 
     def renew_at(self) -> float:
         return math.inf if self._remote is None else self._remote.renew_at()
-
-    def usage_limit(self) -> int | None:
-        return None

@@ -1,13 +1,14 @@
-"""configMap: one file per key. Source: pkg/volume/configmap/configmap.go, MakePayload."""
+"""configMap and secret: one file per key. Source: MakePayload in pkg/volume/configmap and pkg/volume/secret."""
 
 from __future__ import annotations
 
+from binascii import a2b_base64
 from collections.abc import Mapping
 from functools import partial
 from itertools import chain
 from typing import Any
 
-from ..pods.env import Sources, decode
+from ..pods.env import Sources
 from .base import Budget, File, mode_of
 from .errors import VolumeError
 
@@ -16,13 +17,23 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budg
     """Return the files of the volume. Raises VolumeError if an object or key is missing and not optional."""
     name = source.get("name", "")
     found = sources.config_maps.get(name)
-    optional = bool(source.get("optional"))
     if found is None:
-        if optional:
+        if source.get("optional"):
             return {}
         raise VolumeError(f'configmap "{name}" not found')
     texts, encoded = found.get("data") or {}, found.get("binaryData") or {}
     return select_files(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
+
+
+def secret_payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
+    """Like `payload`, for a Secret. A projected source has `name` instead of `secretName`."""
+    name = source.get("secretName") or source.get("name", "")
+    found = sources.secrets.get(name)
+    if found is None:
+        if source.get("optional"):
+            return {}
+        raise VolumeError(f'secret "{name}" not found')
+    return select_files({}, found.get("data") or {}, source, default_mode, budget, "references non-existent secret key")
 
 
 def select_files(
@@ -38,7 +49,7 @@ def select_files(
     for item in source.get("items") or ({"key": key, "path": key} for key in chain(texts, encoded)):
         key = item["key"]
         if key in encoded or key in texts:
-            convert, text = (decode, encoded[key]) if key in encoded else (_encode, texts[key])
+            convert, text = (a2b_base64, encoded[key]) if key in encoded else (_encode, texts[key])
             data = budget.content((convert, text), partial(convert, text))
             chosen[item["path"]] = budget.file(data, mode_of(item, default_mode))
         elif not source.get("optional"):

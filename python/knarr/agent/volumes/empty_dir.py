@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -11,22 +10,19 @@ from knarr.kits.text.quantity import amount, quantity, whole
 
 from ..host import mounts
 from ..pods.resources import pod_limits
-from .base import Budget, Context
+from .base import Budget, Context, Volume
 from .errors import VolumeError
 from .ownership import apply_fs_group
 
 
-class EmptyDir:
+class EmptyDir(Volume):
     read_only, managed = False, True
 
     def __init__(self, name: str, spec: Mapping[str, Any], context: Context) -> None:
         self._spec, self._context = spec, context
         self.path: Path = context.directory("empty-dir", name)
         self._size_bytes = 0
-
-    @property
-    def _is_memory_backed(self) -> bool:
-        return self._spec.get("medium") == "Memory"
+        self._is_memory_backed = spec.get("medium") == "Memory"
 
     async def fetch(self, budget: Budget) -> None:
         self._size_bytes = self._tmpfs_size() if self._is_memory_backed else 0
@@ -47,16 +43,12 @@ class EmptyDir:
         apply_fs_group(self.path, self._context.fs_group, read_only=False)
 
     def _tmpfs_size(self) -> int:
-        """The size of a tmpfs in bytes: the smallest of its own limit, the pod's and the node's memory; 0: the kernel's
-        default, half of the memory."""
+        """Return the least of the sizeLimit and the pod's and the node's memory. 0 leaves the kernel's default."""
         limits = [whole(amount(self._context.sources().allocatable, "memory"))]
         limits.append(pod_limits(self._context.pod).memory)
         if self._spec.get("sizeLimit"):
             limits.append(whole(quantity(self._spec["sizeLimit"])))
         return min((limit for limit in limits if limit > 0), default=0)
-
-    def renew_at(self) -> float:
-        return math.inf
 
     def usage_limit(self) -> int | None:
         """Return the sizeLimit that eviction enforces. It is None for a tmpfs, which the kernel limits."""

@@ -1,5 +1,4 @@
-"""Volumes whose contents come from API objects: configMap, secret, downwardAPI, projected. They are updated
-atomically."""
+"""Volumes with atomically updated files from API objects: configMap, secret, downwardAPI and projected."""
 
 from __future__ import annotations
 
@@ -10,21 +9,21 @@ from pathlib import Path
 from typing import Any
 
 from ..host import mounts
-from . import atomic, config_map, downward_api, nested, projected, secret
-from .base import Budget, Context, File
+from . import atomic, config_map, downward_api, nested, projected
+from .base import Budget, Context, File, Volume
 from .ownership import apply_fs_group
 
 PLUGINS = {"configMap": "configmap", "secret": "secret", "downwardAPI": "downward-api", "projected": "projected"}
 MODE = 0o644
 
 
-class FilesVolume:
+class FilesVolume(Volume):
     """A volume with files from API objects. `kind` is a key of PLUGINS, and `spec` is the source of that kind."""
 
     read_only, managed = True, True
 
     def __init__(self, kind: str, name: str, spec: Mapping[str, Any], context: Context) -> None:
-        self._kind, self._name, self._spec, self._context = kind, name, spec, context
+        self._kind, self._spec, self._context = kind, spec, context
         self.path: Path = context.directory(PLUGINS[kind], name)
         self._renew_at = math.inf
 
@@ -68,11 +67,8 @@ class FilesVolume:
             if self._kind == "configMap":
                 return config_map.payload(self._spec, sources, mode, budget), math.inf
             if self._kind == "secret":
-                return secret.payload(self._spec, sources, mode, budget), math.inf
+                return config_map.secret_payload(self._spec, sources, mode, budget), math.inf
             return downward_api.payload(self._spec, self._context.pod, sources, mode, budget), math.inf
 
     def renew_at(self) -> float:
         return self._renew_at
-
-    def usage_limit(self) -> int | None:
-        return None

@@ -1,16 +1,14 @@
-"""hostPath: a path of the node, which is checked or created depending on its type. Source:
-pkg/volume/hostpath/host_path.go."""
+"""hostPath: a path of the node, checked or created according to its type. Source: pkg/volume/hostpath."""
 
 from __future__ import annotations
 
-import math
 import os
 import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from .base import Budget
+from .base import Volume
 from .errors import VolumeError
 
 _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
@@ -24,15 +22,12 @@ _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
 }
 
 
-class HostPath:
+class HostPath(Volume):
     read_only, managed = False, False
 
     def __init__(self, spec: Mapping[str, Any]) -> None:
         self._kind = spec.get("type") or ""
         self.path = Path(spec["path"])
-
-    async def fetch(self, budget: Budget) -> None:
-        """The spec has all that is needed."""
 
     def setup(self) -> None:
         if not self._kind:
@@ -56,9 +51,3 @@ class HostPath:
         """Check the path before each container starts, or the runtime would create it. Raises VolumeError."""
         if not self._kind.endswith("OrCreate"):
             self.setup()
-
-    def renew_at(self) -> float:
-        return math.inf
-
-    def usage_limit(self) -> int | None:
-        return None

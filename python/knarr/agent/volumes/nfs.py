@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import shutil
 import signal
@@ -11,13 +10,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ..host import mounts
-from .base import Budget, Context
+from .base import Context, Volume
 from .errors import VolumeError
 
 MOUNT_SECONDS = 120.0
 
 
-class Nfs:
+class Nfs(Volume):
     managed = False
 
     def __init__(
@@ -29,16 +28,13 @@ class Nfs:
         is_bare_ipv6 = ":" in server and not server.startswith("[")
         self._export = f"[{server}]:{source['path']}" if is_bare_ipv6 else f"{server}:{source['path']}"
 
-    async def fetch(self, budget: Budget) -> None:
-        """The spec has all that is needed."""
-
     def setup(self) -> None:
         if mounts.is_mounted(self.path):
             return
         self.path.mkdir(0o750, parents=True, exist_ok=True)
         options = ["-o", ",".join(self._options)] if self._options else []
         command = ["mount", "-t", "nfs", *options, "--", self._export, str(self.path)]
-        # In its own process group, so that a timeout ends `mount.nfs` too.
+        # Start a process group, so that a timeout ends `mount.nfs` too.
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0) as process:
             try:
                 output = process.communicate(timeout=MOUNT_SECONDS)[0].decode(errors="replace")
@@ -49,9 +45,3 @@ class Nfs:
             has_helper = shutil.which("mount.nfs") or shutil.which("mount.nfs", path="/sbin:/usr/sbin")
             hint = "" if has_helper else "; install nfs-common or nfs-utils on this node"
             raise VolumeError(f"mount of {self._export} failed: {' '.join(output.split())}{hint}")
-
-    def renew_at(self) -> float:
-        return math.inf
-
-    def usage_limit(self) -> int | None:
-        return None

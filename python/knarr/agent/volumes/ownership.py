@@ -28,14 +28,14 @@ def apply_fs_group_once(root: Path, context: Context) -> None:
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
     # A restart of the agent must not change the modes that a running database has chosen.
     root_suffices = policy == "OnRootMismatch" or context.has_started()
-    if not (root_suffices and has_fs_group(root, context.fs_group, read_only=False)):
+    if not (root_suffices and has_fs_group(root, context.fs_group)):
         apply_fs_group(root, context.fs_group, read_only=False)
 
 
-def has_fs_group(path: Path, gid: int | None, read_only: bool) -> bool:
-    """Whether the root of a volume is as `apply_fs_group` leaves it."""
+def has_fs_group(path: Path, gid: int | None) -> bool:
+    """Whether the root of a writable volume already has the group and its permissions."""
     status = path.lstat()
-    return status.st_gid == gid and stat.S_IMODE(status.st_mode) == _group_mode(status.st_mode, read_only)
+    return status.st_gid == gid and stat.S_IMODE(status.st_mode) == _group_mode(status.st_mode, read_only=False)
 
 
 def _apply_to_entry(name: str | Path, parent: int | None, gid: int, read_only: bool) -> None:

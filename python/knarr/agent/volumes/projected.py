@@ -11,7 +11,7 @@ from typing import Any
 
 from ..pods.env import Sources
 from ..pods.podspec import every_container
-from . import config_map, downward_api, secret
+from . import config_map, downward_api
 from .base import Budget, Context, File
 from .errors import VolumeError
 
@@ -51,15 +51,14 @@ def _source_files(
     if one := part.get("configMap"):
         return config_map.payload(one, sources, default_mode, budget)
     if one := part.get("secret"):
-        return secret.payload(one, sources, default_mode, budget)
+        return config_map.secret_payload(one, sources, default_mode, budget)
     if (one := part.get("downwardAPI")) is not None:
         return downward_api.payload(one, pod, sources, default_mode, budget)
     raise VolumeError(f"unsupported projection source: {', '.join(part) or 'none'}")
 
 
 def common_user(pod: Mapping[str, Any]) -> int | None:
-    """The user that all containers run as, if there is exactly one. It then owns the token, which nobody else can
-    read."""
+    """Return the user that all containers run as, or None. That user becomes the token's only reader."""
     shared = (pod["spec"].get("securityContext") or {}).get("runAsUser")
     users = set()
     for container in every_container(pod):

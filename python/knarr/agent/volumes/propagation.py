@@ -24,12 +24,12 @@ def propagated_volumes(pod: Mapping[str, Any]) -> set[str]:
     }
 
 
-def ensure_shared_mount(volume: Path, place: Path) -> Path:
-    """Return the volume's path on a shared mount, bind-mounting it at `place` if needed. Raises OSError."""
-    if not mounts.is_mount_point(place):
+def ensure_shared_mount(volume: Path, mount_point: Path) -> Path:
+    """Return the volume's path on a shared mount, bind-mounting it at `mount_point` if needed. Raises OSError."""
+    if not mounts.is_mount_point(mount_point):
         if not volume.is_dir() or mounts.is_shared(volume):
             return volume
-        place.mkdir(parents=True, exist_ok=True)
-        mounts.mount(str(volume), str(place), flags=mounts.MS_BIND)
-    mounts.mount("none", str(place), flags=mounts.MS_SHARED)
-    return place
+        mount_point.mkdir(parents=True, exist_ok=True)
+        mounts.mount(str(volume), str(mount_point), flags=mounts.MS_BIND)
+    mounts.mount("none", str(mount_point), flags=mounts.MS_SHARED)
+    return mount_point

@@ -65,8 +65,8 @@ def open_below(base: Path, target: Path) -> int:
         return os.dup(found)
 
 
-def bind(volume: Path, path: str, place: Path) -> Path:
-    """Bind-mount VOLUME/path at `place` and return that. Repeating it is harmless. Raises VolumeError, OSError.
+def bind(volume: Path, path: str, mount_point: Path) -> Path:
+    """Bind-mount VOLUME/path at `mount_point` and return that. Repeating it is harmless. Raises VolumeError, OSError.
 
     Missing directories are created with the volume's own group and mode.
     """
@@ -78,29 +78,29 @@ def bind(volume: Path, path: str, place: Path) -> Path:
         tree.make_directories(base, target.relative_to(base).parts, stat.S_IMODE(root.st_mode), root.st_gid)
         descriptor = open_below(base, target)
     try:
-        _bind_descriptor(descriptor, place)
+        _bind_descriptor(descriptor, mount_point)
     finally:
         os.close(descriptor)
-    return place
+    return mount_point
 
 
-def _bind_descriptor(descriptor: int, place: Path) -> None:
-    """Bind-mount the open file at `place`. An earlier mount is kept only if it has the same file, because an update
+def _bind_descriptor(descriptor: int, mount_point: Path) -> None:
+    """Bind-mount the open file at `mount_point`. An old mount stays only if it has the same file, because an update
     of a ConfigMap or Secret replaces its files."""
     source = os.fstat(descriptor)
-    if mounts.is_mount_point(place):
-        if os.path.samestat(place.stat(), source):
+    if mounts.is_mount_point(mount_point):
+        if os.path.samestat(mount_point.stat(), source):
             return
-        while mounts.is_mount_point(place):
-            mounts.unmount(str(place))
-    if place.is_dir():
-        place.rmdir()
+        while mounts.is_mount_point(mount_point):
+            mounts.unmount(str(mount_point))
+    if mount_point.is_dir():
+        mount_point.rmdir()
     else:
-        place.unlink(missing_ok=True)
-    place.parent.mkdir(parents=True, exist_ok=True)
+        mount_point.unlink(missing_ok=True)
+    mount_point.parent.mkdir(parents=True, exist_ok=True)
     if stat.S_ISDIR(source.st_mode):
-        place.mkdir()
+        mount_point.mkdir()
     else:
-        place.touch()
+        mount_point.touch()
     # Not recursive: unmounting the copy of a shared mount below the path would unmount the host's original too.
-    mounts.mount(tree.descriptor_path(descriptor), str(place), flags=mounts.MS_BIND)
+    mounts.mount(tree.descriptor_path(descriptor), str(mount_point), flags=mounts.MS_BIND)

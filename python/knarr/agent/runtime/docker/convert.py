@@ -242,19 +242,20 @@ def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int,
 
 def container_from_list(entry: Document) -> Container:
     """Convert an entry of Docker's container list, which lacks the details."""
-    labels = entry["Labels"]
+    state, created_at = STATES.get(entry["State"], ContainerState.UNKNOWN), entry["Created"] * 1_000_000_000
+    return _container(entry["Labels"], id=entry["Id"], state=state, created_at=created_at, image_ref=entry["ImageID"])
+
+
+def _container(labels: Mapping[str, str], **details: Any) -> Container:
     facts = metadata_from_labels(labels)
     return Container(
-        id=entry["Id"],
         sandbox_id=facts["sandbox"],
         name=facts["name"],
         attempt=facts["attempt"],
-        state=STATES.get(entry["State"], ContainerState.UNKNOWN),
-        created_at=entry["Created"] * 1_000_000_000,
         image=facts["image"],
-        image_ref=entry["ImageID"],
         labels=_user_labels(labels),
         annotations=json.loads(labels[ANNOTATIONS]),
+        **details,
     )
 
 
@@ -268,17 +269,12 @@ def container(found: Document, image_ref: str) -> Container:
     reason = "OOMKilled" if state["OOMKilled"] else "Error" if code else "Completed"
     if failed:  # Docker leaves a container that failed to start in the state `created`.
         now, reason, ended = ContainerState.EXITED, "StartError", ended or nanoseconds(found["Created"])
-    return Container(
+    return _container(
+        labels,
         id=found["Id"],
-        sandbox_id=facts["sandbox"],
-        name=facts["name"],
-        attempt=facts["attempt"],
         state=now,
         created_at=nanoseconds(found["Created"]),
-        image=facts["image"],
         image_ref=image_ref,
-        labels=_user_labels(labels),
-        annotations=json.loads(labels[ANNOTATIONS]),
         started_at=began,
         finished_at=ended if now is ContainerState.EXITED else 0,
         exit_code=code,

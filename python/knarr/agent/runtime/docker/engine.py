@@ -62,24 +62,21 @@ class Engine:
         """Yield the response's body in chunks. `body` is a JSON value or an iterator of bytes. The call fails if the
         Engine sends nothing for `stall_seconds`."""
         import aiohttp
+        from yarl import URL
 
         if self._session is None:
             # Open a new connection for each call, because the Engine may close idle connections at any time.
             connector = aiohttp.UnixConnector(self.path, limit=0, force_close=True)
             self._session = aiohttp.ClientSession(connector=connector)
-        given: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
-        if body is None:
-            given = {}
+        payload: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
         url = f"http://docker{await self._version_prefix(path)}{path}{_encode_query(query)}"
         limit = aiohttp.ClientTimeout(total=timeout_seconds, sock_read=stall_seconds)
         try:
-            from yarl import URL
-
             made = URL(url, encoded=True)
-            async with self._session.request(method, made, headers=headers, timeout=limit, **given) as answer:
-                if answer.status >= 400:
-                    raise error_from_response(answer.status, await answer.read())
-                async for piece in answer.content.iter_any():
+            async with self._session.request(method, made, headers=headers, timeout=limit, **payload) as response:
+                if response.status >= 400:
+                    raise error_from_response(response.status, await response.read())
+                async for piece in response.content.iter_any():
                     yield piece
         except TimeoutError:
             raise RuntimeCallError(f"Docker did not answer {method} {path} in time", timed_out=True) from None
@@ -143,10 +140,10 @@ class Engine:
         try:
             writer.write(head.encode() + data)
             async with asyncio.timeout(CALL_SECONDS):
-                answer = (await reader.readuntil(b"\r\n\r\n")).decode(errors="replace")
-            code = int(answer.split()[1])
+                response = (await reader.readuntil(b"\r\n\r\n")).decode(errors="replace")
+            code = int(response.split()[1])
             if code >= 400:
-                size = re.search(r"(?i)\r\ncontent-length: *(\d+)", answer)
+                size = re.search(r"(?i)\r\ncontent-length: *(\d+)", response)
                 raise error_from_response(code, await reader.readexactly(int(size[1]) if size else 0))
         except TimeoutError:
             writer.close()
@@ -164,11 +161,11 @@ class Engine:
         if path == "/version":
             return ""
         if not self._version:
-            told = await self.call("GET", "/version")
-            if _parse_version(told["ApiVersion"]) < API:
-                raise RuntimeCallError(f"Docker {told['Version']} is too old: 20.10 or later is needed")
-            least = _parse_version(told.get("MinAPIVersion") or "1.12")
-            self._version = "/v{}.{}".format(*max(API, least))
+            reported = await self.call("GET", "/version")
+            if _parse_version(reported["ApiVersion"]) < API:
+                raise RuntimeCallError(f"Docker {reported['Version']} is too old: 20.10 or later is needed")
+            oldest = _parse_version(reported.get("MinAPIVersion") or "1.12")
+            self._version = "/v{}.{}".format(*max(API, oldest))
         return self._version
 
 

@@ -10,6 +10,7 @@ import asyncio
 import json
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -23,17 +24,17 @@ PLUGIN_SECONDS = 240.0
 """The timeout of one plugin, the same as a CRI runtime's for starting a sandbox."""
 
 
+@dataclass(frozen=True)
 class Plugins:
-    """Connects sandboxes to the pod network. bin_dir: the directory of the CNI plugins.
-    conf_dir: the directory of the network's configuration.
-    results: the directory that keeps each sandbox's result while it is connected."""
+    """Connects sandboxes to the pod network."""
 
-    def __init__(self, bin_dir: str, conf_dir: Path, results: Path) -> None:
-        self._bin_dir, self._conf_dir, self._results = bin_dir, conf_dir, results
+    bin_dir: str  # has the CNI plugins
+    conf_dir: Path  # has the network's configuration
+    results_dir: Path  # has a record for each connected sandbox
 
     def configured(self) -> bool:
         """Whether there is a network to join."""
-        return any(self._conf_dir.glob("*.conflist"))
+        return any(self.conf_dir.glob("*.conflist"))
 
     async def add(self, sandbox_id: str, spec: SandboxSpec, namespace: str) -> None:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
@@ -50,7 +51,7 @@ class Plugins:
 
     async def remove(self, sandbox_id: str, namespace: str) -> None:
         """Disconnect a sandbox, if it was connected. namespace: "" if it has ended. Raises RuntimeCallError."""
-        path = self._results / f"{sandbox_id}.json"
+        path = self.results_dir / f"{sandbox_id}.json"
         if not path.exists():
             return
         # A power cut may have emptied the record. It also cleared the host ports, and the id alone frees the address.
@@ -60,22 +61,22 @@ class Plugins:
 
     def addresses(self, sandbox_id: str) -> tuple[str, ...]:
         """The addresses of a sandbox; none for those in the host's network."""
-        result = (read_state(self._results / f"{sandbox_id}.json") or {}).get("result") or {}
+        result = (read_state(self.results_dir / f"{sandbox_id}.json") or {}).get("result") or {}
         return tuple(each["address"].partition("/")[0] for each in result.get("ips") or ())
 
     def connected(self) -> set[str]:
         """The ids of the sandboxes that were added and not yet removed."""
-        return {path.stem for path in self._results.glob("*.json")}
+        return {path.stem for path in self.results_dir.glob("*.json")}
 
     def _read_network_config(self) -> Any:
-        found = sorted(self._conf_dir.glob("*.conflist"))
+        found = sorted(self.conf_dir.glob("*.conflist"))
         if not found or (network := read_state(found[0])) is None:
             raise RuntimeCallError("cni config uninitialized")
         return network
 
     def _write(self, sandbox_id: str, record: Mapping[str, Any]) -> None:
-        self._results.mkdir(parents=True, exist_ok=True)
-        write_atomic(self._results / f"{sandbox_id}.json", json.dumps(record).encode())
+        self.results_dir.mkdir(parents=True, exist_ok=True)
+        write_atomic(self.results_dir / f"{sandbox_id}.json", json.dumps(record).encode())
 
     async def _run(self, command: str, sandbox_id: str, record: Mapping[str, Any], link: str, namespace: str) -> Any:
         """Run the network's plugins, in reverse order for DEL. Returns the last result."""
@@ -87,7 +88,7 @@ class Plugins:
             "CNI_NETNS": namespace,
             "CNI_IFNAME": link,
             "CNI_ARGS": record["arguments"],
-            "CNI_PATH": self._bin_dir,
+            "CNI_PATH": self.bin_dir,
         }
         plugins: Sequence[Mapping[str, Any]] = network["plugins"]
         for plugin in plugins if command == "ADD" else plugins[::-1]:
@@ -96,14 +97,14 @@ class Plugins:
                 config["runtimeConfig"] = {"portMappings": record["ports"]}
             if result:
                 config["prevResult"] = result
-            program = str(Path(self._bin_dir) / plugin["type"])
+            program = str(Path(self.bin_dir) / plugin["type"])
             output = await _execute_plugin(program, json.dumps(config).encode(), environment)
             if command == "ADD":
                 result = json.loads(output)
         return result
 
 
-async def _execute_plugin(program: str, given: bytes, environment: Mapping[str, str]) -> bytes:
+async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, str]) -> bytes:
     pipe = asyncio.subprocess.PIPE
     try:
         process = await asyncio.create_subprocess_exec(program, stdin=pipe, stdout=pipe, stderr=pipe, env=environment)
@@ -111,7 +112,7 @@ async def _execute_plugin(program: str, given: bytes, environment: Mapping[str, 
         raise RuntimeCallError(f"cannot run the CNI plugin {program}: {error.strerror}") from None
     try:
         async with asyncio.timeout(PLUGIN_SECONDS):
-            output, errors = await process.communicate(given)
+            output, errors = await process.communicate(stdin)
     except TimeoutError:
         message = f"CNI plugin {Path(program).name} did not finish within {PLUGIN_SECONDS:.0f} s"
         raise RuntimeCallError(message, timed_out=True) from None
@@ -123,10 +124,10 @@ async def _execute_plugin(program: str, given: bytes, environment: Mapping[str, 
         return output
     try:
         document = json.loads(output)
-        said = f"{document['msg']} {document.get('details') or ''}".strip()
+        message = f"{document['msg']} {document.get('details') or ''}".strip()
     except (ValueError, LookupError):
-        said = (output + errors).decode(errors="replace").strip()
-    raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {said}")
+        message = (output + errors).decode(errors="replace").strip()
+    raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {message}")
 
 
 def port_mapping(port: PortMapping) -> dict[str, Any]:

@@ -16,6 +16,7 @@ import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,13 +38,14 @@ from .. import (
     RuntimeInfo,
     Sandbox,
     SandboxSpec,
+    ignore_not_found,
 )
 from ..disk import read_state
 from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
 from .engine import CALL_SECONDS, STDOUT, Connection, Engine, quote_image_name
 from .plugins import Plugins
-from .streams import EXEC_FAILED_PREFIX, Process, Session, StreamingServer, forward_ports, run_command
+from .streams import EXEC_FAILED_PREFIX, Process, StreamingServer, forward_ports, run_command
 from .unified import apply_unified
 
 log = logging.getLogger(__name__)
@@ -122,19 +124,15 @@ class DockerRuntime:
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Stop the sandbox's containers, then disconnect and kill the sandbox."""
-        found = await self._inspect(sandbox_id, missing=True)
-        await asyncio.gather(
-            *(self.stop_container(each["Id"], 0) for each in await self._sandbox_containers(sandbox_id))
-        )
+        found = await self._inspect(sandbox_id, missing_ok=True)
+        await asyncio.gather(*(self.stop_container(each, 0) for each in await self._container_ids(sandbox_id)))
         pid = found["State"]["Pid"] if found is not None else 0
         await self._plugins.remove(sandbox_id, f"/proc/{pid}/ns/net" if pid else "")
         await self._call_ignoring_gone("POST", f"/containers/{sandbox_id}/kill")
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         await self.stop_sandbox(sandbox_id)
-        await asyncio.gather(
-            *(self.remove_container(each["Id"]) for each in await self._sandbox_containers(sandbox_id))
-        )
+        await asyncio.gather(*map(self.remove_container, await self._container_ids(sandbox_id)))
         await self.remove_container(sandbox_id)
 
     async def sandbox(self, sandbox_id: str) -> Sandbox:
@@ -149,9 +147,9 @@ class DockerRuntime:
             for each in await self._list(SANDBOX, labels)
         ]
 
-    async def _sandbox_containers(self, sandbox_id: str) -> list[Any]:
+    async def _container_ids(self, sandbox_id: str) -> list[str]:
         listed = await self._list(CONTAINER)
-        return [each for each in listed if convert.metadata_from_labels(each["Labels"])["sandbox"] == sandbox_id]
+        return [each["Id"] for each in listed if convert.metadata_from_labels(each["Labels"])["sandbox"] == sandbox_id]
 
     # Containers
 
@@ -183,7 +181,7 @@ class DockerRuntime:
 
     async def remove_container(self, container_id: str) -> None:
         """Remove a container and the anonymous volumes that its image declares."""
-        if await self._inspect(container_id, missing=True) is not None:
+        if await self._inspect(container_id, missing_ok=True) is not None:
             await self._call_ignoring_gone("DELETE", f"/containers/{container_id}", {"v": "1", "force": "1"})
         self._cpu.pop(container_id, None)
 
@@ -204,12 +202,12 @@ class DockerRuntime:
         found: list[Any] = await self._engine.call("GET", "/containers/json", query)
         return found
 
-    async def _inspect(self, container_id: str, missing: bool = False) -> Any:
-        """Inspect a container. Raises RuntimeCallError unless it is knarr's. missing: return None if it is gone."""
+    async def _inspect(self, container_id: str, missing_ok: bool = False) -> Any:
+        """Inspect a container. Raises RuntimeCallError unless it is knarr's."""
         try:
             found = await self._engine.call("GET", f"/containers/{container_id}/json")
         except RuntimeCallError as error:
-            if missing and error.not_found:
+            if missing_ok and error.not_found:
                 return None
             raise
         if KIND not in (found["Config"]["Labels"] or {}):
@@ -220,7 +218,7 @@ class DockerRuntime:
         try:
             return str((await self._engine.call("POST", "/containers/create", {"name": name}, document))["Id"])
         except RuntimeCallError as error:
-            taken = await self._inspect(name, missing=True) if "already in use" in str(error) else None
+            taken = await self._inspect(name, missing_ok=True) if "already in use" in str(error) else None
             if taken is None:
                 raise
             # Use containerd's message, which the agent recognizes.
@@ -299,36 +297,28 @@ class DockerRuntime:
         async def start() -> Process:
             attached = {"AttachStdin": stdin, "AttachStdout": stdout, "AttachStderr": stderr and not tty, "Tty": tty}
             exec_id, connection = await self._exec(container_id, command, attached)
-            return Process(
-                connection, self._terminal_resizer(f"/exec/{exec_id}"), lambda: self._wait_for_exit_code(exec_id)
-            )
+            exit_code = partial(self._wait_for_exit_code, exec_id)
+            return Process(connection, partial(self._resize_terminal, f"/exec/{exec_id}"), exit_code)
 
-        return await self._streams.url(
-            lambda client: run_command(client, _stream_names(tty, stdin, stdout, stderr), tty, start)
-        )
+        return await self._streams.url(partial(run_command, _stream_names(tty, stdin, stdout, stderr), tty, start))
 
     async def attach_url(self, container_id: str, *, tty: bool, stdin: bool, stdout: bool, stderr: bool) -> str:
         await self._inspect(container_id)
 
         async def start() -> Process:
-            asked = {"stdin": stdin, "stdout": stdout, "stderr": stderr and not tty}
-            query = {"stream": "1", **{name: "1" for name, on in asked.items() if on}}
+            requested = {"stdin": stdin, "stdout": stdout, "stderr": stderr and not tty}
+            query = {"stream": "1", **{name: "1" for name, on in requested.items() if on}}
             connection = await self._engine.hijack(f"/containers/{container_id}/attach", query)
 
             async def code() -> int:
                 return 0  # An attached client does not get the container's exit code.
 
-            return Process(connection, self._terminal_resizer(f"/containers/{container_id}"), code)
+            return Process(connection, partial(self._resize_terminal, f"/containers/{container_id}"), code)
 
-        return await self._streams.url(
-            lambda client: run_command(client, _stream_names(tty, stdin, stdout, stderr), tty, start)
-        )
+        return await self._streams.url(partial(run_command, _stream_names(tty, stdin, stdout, stderr), tty, start))
 
-    def _terminal_resizer(self, path: str) -> Any:
-        async def resize(width: int, height: int) -> None:
-            await self._engine.call("POST", f"{path}/resize", {"w": str(width), "h": str(height)})
-
-        return resize
+    async def _resize_terminal(self, path: str, width: int, height: int) -> None:
+        await self._engine.call("POST", f"{path}/resize", {"w": str(width), "h": str(height)})
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
         pid = (await self._inspect(sandbox_id))["State"]["Pid"]
@@ -344,10 +334,7 @@ class DockerRuntime:
                 raise
             return await asyncio.open_connection(sock=made)
 
-        def serve(client: Session) -> Any:
-            return forward_ports(client, connect)
-
-        return await self._streams.url(serve)
+        return await self._streams.url(partial(forward_ports, connect=connect))
 
     async def reopen_log(self, container_id: str) -> None:
         """Only check that the container exists, because Docker rotates its logs itself."""
@@ -389,20 +376,16 @@ class DockerRuntime:
     # Images
 
     async def image(self, reference: str) -> Image | None:
-        try:
+        with ignore_not_found():
             found = await self._engine.call("GET", f"/images/{quote_image_name(reference)}/json")
-        except RuntimeCallError as error:
-            if error.not_found:
-                return None
-            raise
-        return convert.image(found, found["Id"] not in self._pulled_image_ids())
+            return convert.image(found, found["Id"] not in self._pulled_image_ids())
+        return None
 
     async def images(self) -> Sequence[Image]:
         own = self._pulled_image_ids()
         return [convert.image(each, each["Id"] not in own) for each in await self._engine.call("GET", "/images/json")]
 
     def _pulled_image_ids(self) -> set[str]:
-        """Images that this node has pulled."""
         return set(read_state(self._pulled) or ())
 
     async def _image_reference(self, image_id: str) -> str:
@@ -439,15 +422,15 @@ class DockerRuntime:
         registry, _, path = full_name(reference).partition("/")
         if "@" in reference:  # Docker cannot give an image a name with a digest
             return False
-        for place, login in self._mirrors(registry):
-            there = f"{place}/{path}"
+        for mirror, login in self._mirrors(registry):
+            mirrored = f"{mirror}/{path}"
             try:
-                await self._pull(there, login)
+                await self._pull(mirrored, login)
             except RuntimeCallError as error:
-                log.info("not pulled from a mirror", extra={"image": there, "error": error})
+                log.info("not pulled from a mirror", extra={"image": mirrored, "error": error})
                 continue
-            await self._engine.tag(there, full_name(reference))
-            await self._engine.call("DELETE", f"/images/{quote_image_name(there)}")
+            await self._engine.tag(mirrored, full_name(reference))
+            await self._engine.call("DELETE", f"/images/{quote_image_name(mirrored)}")
             return True
         return False
 

@@ -14,7 +14,7 @@ import json
 import logging
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from knarr._core import SpdySession
 from knarr.kits.tasks import TaskSet
@@ -42,10 +42,10 @@ class Stream:
 
     def __init__(self, session: Session, number: int, headers: dict[str, str]) -> None:
         self._session, self._number, self.headers = session, number, headers
-        self._received: asyncio.Queue[bytes] = asyncio.Queue(BUFFERED_BLOCKS_MAX)
+        self.received: asyncio.Queue[bytes] = asyncio.Queue(BUFFERED_BLOCKS_MAX)
 
     async def read(self) -> bytes:
-        return await self._received.get()
+        return await self.received.get()
 
     async def write(self, data: bytes) -> None:
         """Send data to the client. Raises OSError if it has disconnected."""
@@ -56,9 +56,6 @@ class Stream:
         """Close the sending side. Raises OSError if the client has disconnected."""
         self._session.spdy.finish(self._number)
         await self._session.flush()
-
-    async def enqueue(self, data: bytes) -> None:
-        await self._received.put(data)
 
 
 class Session:
@@ -88,7 +85,7 @@ class Session:
             self.opened.put_nowait(None)
             for stream in self._streams.values():
                 with contextlib.suppress(asyncio.QueueFull):  # nobody reads it any more
-                    stream._received.put_nowait(b"")
+                    stream.received.put_nowait(b"")
 
     async def _handle_frame(self, kind: str, number: int, headers: dict[str, str], payload: bytes) -> None:
         if kind == "open":
@@ -96,7 +93,7 @@ class Session:
             self.spdy.accept(number)
             self.opened.put_nowait(made)
         elif (stream := self._streams.get(number)) is not None:
-            await stream.enqueue(payload)  # b"" for the end
+            await stream.received.put(payload)  # b"" for the end
             if kind != "data":
                 del self._streams[number]
 
@@ -161,7 +158,7 @@ class StreamingServer:
 
 
 async def run_command(
-    session: Session, wanted: set[str], terminal: bool, start: Callable[[], Awaitable[Process]]
+    wanted: set[str], terminal: bool, start: Callable[[], Awaitable[Process]], session: Session
 ) -> None:
     """Connect a client's streams with a process. `wanted` has the types of the streams."""
     streams: dict[str, Stream] = {}
@@ -183,30 +180,26 @@ async def run_command(
             tasks.spawn(_copy_stdin(streams["stdin"], process.connection), "stdin")
         if "resize" in streams:
             tasks.spawn(_forward_resizes(streams["resize"], process.resize), "resize")
-        names, refusal, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
+        names, error_text, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
         async for kind, data in process.connection.output(terminal):
             # Cap the error text: the process itself could print this prefix, followed by endless output.
-            if refusal or (first and data.startswith(EXEC_FAILED_PREFIX)):
-                refusal = (refusal + data)[:BLOCK_BYTES]
+            if error_text or (first and data.startswith(EXEC_FAILED_PREFIX)):
+                error_text = (error_text + data)[:BLOCK_BYTES]
             elif (target := streams.get(names.get(kind, ""))) is not None:
                 await target.write(data)
             first = False
-        code = await process.code()
+        code = await process.exit_code()
         await _send_status_and_close(
-            streams, failure_status(refusal.decode(errors="replace").strip()) if refusal else exit_status(code)
+            streams, failure_status(error_text.decode(errors="replace").strip()) if error_text else exit_status(code)
         )
 
 
-class Process:
-    """A process that Docker runs. `code` returns its exit code once its output has ended."""
+class Process(NamedTuple):
+    """A process that Docker runs."""
 
-    def __init__(
-        self,
-        connection: Connection,
-        resize: Callable[[int, int], Awaitable[None]],
-        code: Callable[[], Awaitable[int]],
-    ) -> None:
-        self.connection, self.resize, self.code = connection, resize, code
+    connection: Connection
+    resize: Callable[[int, int], Awaitable[None]]
+    exit_code: Callable[[], Awaitable[int]]  # Call it after the output has ended.
 
 
 async def _copy_stdin(source: Stream, connection: Connection) -> None:

@@ -48,14 +48,14 @@ class CsiManager:
         self._pods_dir = pods_dir
         self._records = {record.key: record for record in records.read_all(pods_dir)}
         self._awaited: dict[str, set[str]] = {}  # by pod uid: the volumes that it has asked to be attached
-        self._staged: set[Path] = set()  # Their staging is known to have succeeded.
+        self._staged: set[Path] = set()  # the staging paths for which NodeStageVolume has succeeded
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self._operations = TaskSet("csi")
         self._running: dict[asyncio.Task[Any], str] = {}  # the pod uid of each operation
         self._node: Mapping[str, Any] = {"metadata": {}}
         self._reporting = asyncio.Lock()
         self._usage_changed = Latch()
-        self._news = asyncio.Event()
+        self._state_changed = asyncio.Event()
         self._registry = Registry(root / "plugins_registry", partial(announce, client, node_name), self._wake_waiters)
 
     async def close(self) -> None:
@@ -105,14 +105,14 @@ class CsiManager:
             self.on_update(await self.client.patch(NODES, self.node_name, body, subresource="status"))
 
     def _wake_waiters(self) -> None:
-        self._news.set()
-        self._news = asyncio.Event()
+        self._state_changed.set()
+        self._state_changed = asyncio.Event()
 
     async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while not condition():
-                    await self._news.wait()
+                    await self._state_changed.wait()
 
     # Volumes
 

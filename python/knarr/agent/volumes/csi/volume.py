@@ -18,7 +18,7 @@ from knarr.kits.text.csi_names import digest
 
 from ...host import mounts
 from ...pods.observed import timestamp
-from ..base import Budget, Context
+from ..base import Budget, Context, Volume
 from ..errors import VolumeError
 from ..ownership import apply_fs_group_once
 from . import records, statistics
@@ -34,7 +34,7 @@ _MODES = {"ReadOnlyMany": "MULTI_NODE_READER_ONLY", "ReadWriteMany": "MULTI_NODE
 _SINGLE_NODE_MODES = {"ReadWriteOnce": "SINGLE_NODE_MULTI_WRITER", "ReadWriteOncePod": "SINGLE_NODE_SINGLE_WRITER"}
 
 
-class CsiVolume:
+class CsiVolume(Volume):
     """A CSI volume. `name` and `spec` are the PersistentVolume's. `claim` is the claim's name, or "" if inline."""
 
     def __init__(self, name: str, spec: Mapping[str, Any], claim: str, read_only: bool, context: Context) -> None:
@@ -82,9 +82,6 @@ class CsiVolume:
 
     def renew_at(self) -> float:
         return self._refresh_at
-
-    def usage_limit(self) -> int | None:
-        return None
 
     async def statistics(self) -> dict[str, int]:
         """The fields of the stats summary; empty if the driver has none."""
