@@ -10,7 +10,6 @@ from knarr.client.protocol import Client
 
 from .config import AgentConfig
 from .credentials import Credentials
-from .server.handlers import Handlers
 
 
 @dataclass(frozen=True)
@@ -18,8 +17,7 @@ class Companion:
     client: Client
     config: AgentConfig
     node: Callable[[], Mapping[str, Any]]
-    handlers: Handlers
-    tell_loaded: Callable[[Mapping[str, str]], Awaitable[None]]  # reports loaded images in the Node's status
+    sync_images: Callable[[], Awaitable[None]]  # keeps the images from `knarr image load` on this node
     credentials: Credentials
 
 

@@ -152,12 +152,18 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, volumes_changed.set)
     volumes = LocalVolumes(config.data_dir, config.volumes_path, on_change=on_change)
     volume_report = VolumeReport(client, name, volumes, volumes_changed)
-    network = None
+    network = images = None
     if config.real and config.proxy_kubeconfig is not None:
+        from .images.sync import create_loaded_images
         from .node.networking import Networking
 
         closing((proxy := HttpClient(load_kubeconfig(config.proxy_kubeconfig))).close)
         network = Networking(config, proxy, recorder, lambda: pod_cidrs.configured, table.workers, lambda: node.node)
+        closing((images := create_loaded_images(config, client, proxy, node.report_loaded_images)).close)
+
+    async def sync_images() -> None:
+        if images is not None:
+            await images.run()
 
     orphans = OrphanRemover(runtime, logs, csi, cgroups, facts, node, table, tasks)
     pleg = Pleg(runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown)
@@ -219,6 +225,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         read_node=partial(client.get, NODES, name),
         load_pod=pods.load_parked,
         search_logs=searches.search,
+        export_image=None if images is None else images.export,
     )
     closing(tasks.close)  # The tasks must end before the parts that they use.
     closing((api := NodeApi(config, handlers, Access(client, name))).close)
@@ -251,7 +258,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         log_files=LogFiles(config, runtime, logs, facts, table.all_workers),
         handlers=handlers,
         api=api,
-        companion=Companion(client, config, lambda: node.node, handlers, node.report_loaded_images, credentials),
+        companion=Companion(client, config, lambda: node.node, sync_images, credentials),
         pod_watch=pod_watch,
         service_watch=Informer(watch_client, SERVICES, services, changed_fields=LINKED_FIELDS, paced=True),
         watch_node=partial(node.watch, watch_client, (csi.on_update, volume_report.on_update, pod_cidrs.on_update)),

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, load_kubeconfig
 from knarr.client.informer import ObjectSink
@@ -29,14 +29,12 @@ from knarr.containerd.layout import repack
 from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff, Latch
 
+from ..config import AgentConfig
 from ..errors import AgentError
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
 from .store import CHUNK_BYTES, ImageStore, archive_timeout_seconds, store_of
 from .sync_status import TransferReporter
-
-if TYPE_CHECKING:
-    from ..companion import Companion
 
 log = logging.getLogger(__name__)
 
@@ -168,6 +166,9 @@ class LoadedImages:
                 if is_complete := await self._reconcile():
                     backoff.reset()
                 await self._changed.wait(None if is_complete else backoff.next() * random.uniform(0.5, 1.0))
+
+    async def close(self) -> None:
+        await self._store.close()
 
     async def _detect_removals(self) -> None:
         """Fetch an image again after a command such as `docker image prune` has removed it. A replaced image is
@@ -325,10 +326,10 @@ class LoadedImages:
             self._exports -= 1
 
 
-async def sync_images(companion: Companion, reader: Client) -> None:
-    """Keep a node's images in sync with the list, and serve them to other nodes. reader: a client that may read all
-    Nodes."""
-    config = companion.config
+def create_loaded_images(
+    config: AgentConfig, client: Client, reader: Client, report: Callable[[Mapping[str, str]], Awaitable[None]]
+) -> LoadedImages:
+    """Build the image synchronization of a real node. `reader` must be allowed to list all Nodes."""
 
     async def peers() -> list[str]:
         nodes = (await reader.list(NODES))["items"]
@@ -342,22 +343,7 @@ async def sync_images(companion: Companion, reader: Client) -> None:
             async for piece in client.stream(f"/images/{digest}", accept="application/x-tar"):
                 yield piece
 
-    store = store_of(config)
-    images = LoadedImages(
-        companion.client,
-        config.node_name,
-        store,
-        config.data_dir / "agent",
-        peers,
-        fetch,
-        companion.tell_loaded,
-    )
-    companion.handlers.export = images.export
-    try:
-        await images.run()
-    finally:
-        companion.handlers.export = None
-        await store.close()
+    return LoadedImages(client, config.node_name, store_of(config), config.data_dir / "agent", peers, fetch, report)
 
 
 def node_server_url(node: Mapping[str, Any]) -> str:

@@ -106,6 +106,7 @@ class Handlers:
         read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None,
         load_pod: Callable[[str, str], Awaitable[PodView | None]] | None = None,
         search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None,
+        export_image: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
         self._machine, self._own_metrics = machine, own_metrics
@@ -116,7 +117,7 @@ class Handlers:
         self.configz, self.cgroups = configz or {}, cgroups
         self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
         self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
-        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
+        self._export_image = export_image
 
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
@@ -180,8 +181,8 @@ class Handlers:
                 return StreamResponse(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
             case ["volumes", name, "remove"] if method == "POST":
                 return await self._remove_volume(name)
-            case ["images", digest] if self.export is not None:
-                return StreamResponse("application/x-tar", await self.export(digest))
+            case ["images", digest] if self._export_image is not None:
+                return StreamResponse("application/x-tar", await self._export_image(digest))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
                 view = self._find_pod(namespace, pod, rest[0] if len(rest) == 2 else "")
                 return await self._exec_or_attach(verb, view, rest[-1], query)

@@ -120,11 +120,7 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     """
 
     async def images(companion: Companion) -> None:
-        from knarr.agent.images.sync import sync_images
-        from knarr.client import HttpClient, load_kubeconfig
-
-        async with HttpClient(load_kubeconfig(proxy_kubeconfig)) as client:
-            await sync_images(companion, client)
+        await companion.sync_images()
 
     try:
         run(
