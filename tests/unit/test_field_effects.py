@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock, Mock
 import grpc.aio
 import pytest
 from knarr import Cluster
-from knarr.agent.pods.hooks import HookError, run_hook
-from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
+from knarr.agent.pods.probing.hooks import HookError, run_hook
+from knarr.agent.pods.probing.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult
 from knarr.agent.volumes import VolumeError, create_volume
 from knarr.client.resources import (

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, cast
 
 import pytest
-from knarr.agent.pods.hooks import HookError, run_hook
+from knarr.agent.pods.probing.hooks import HookError, run_hook
 from knarr.agent.runtime import Runtime
 
 HEADERS = [{"name": "authorization", "value": "secret"}, {"name": "X-Other", "value": "kept"}]

@@ -12,8 +12,8 @@ import pytest
 from knarr.agent.pods import limits
 from knarr.agent.pods.container_start import log_path
 from knarr.agent.pods.env import ConfigError, Sources, environment, service_link_fields, service_variables
-from knarr.agent.pods.probe_requests import RESPONSE_BYTES_MAX, http_get
-from knarr.agent.pods.probes import Target, run_probe
+from knarr.agent.pods.probing.probe_requests import RESPONSE_BYTES_MAX, http_get
+from knarr.agent.pods.probing.probes import Target, run_probe
 from knarr.agent.pods.resources import pod_total
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import RuntimeCallError
@@ -233,7 +233,7 @@ async def test_a_list_that_is_too_large_for_the_runtime_is_read_pod_by_pod(tmp_p
 
 
 async def test_probes_and_hooks_of_a_pod_without_an_address_do_not_reach_the_node(node, monkeypatch) -> None:
-    monkeypatch.setattr("knarr.agent.pods.hooks.http_get", request := AsyncMock())
+    monkeypatch.setattr("knarr.agent.pods.probing.hooks.http_get", request := AsyncMock())
     node.run("p", {"lifecycle": {"preStop": {"httpGet": {"port": 1}}}})
     await node.until_ready("p")
     [worker] = node.agent.workers.values()

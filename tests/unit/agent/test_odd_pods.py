@@ -16,7 +16,7 @@ import yaml
 from knarr import Cluster
 from knarr.agent.pods.env import ConfigError, Sources
 from knarr.agent.pods.podspec import NodeFacts, container_spec, every_container, hosts_file, sandbox_spec
-from knarr.agent.pods.probe_requests import ProbeResult
+from knarr.agent.pods.probing.probe_requests import ProbeResult
 from knarr.agent.runtime import Image, RuntimeCallError, cri
 from knarr.agent.runtime.docker import convert
 from knarr.agent.server.handlers import Response
@@ -49,7 +49,7 @@ def pods(server: Local, request: pytest.FixtureRequest) -> list[Object]:
 async def test_the_agent_handles_every_pod_beside_a_good_one(
     pods: list[Object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("knarr.agent.pods.hooks.http_get", AsyncMock(return_value=ProbeResult(True)))
+    monkeypatch.setattr("knarr.agent.pods.probing.hooks.http_get", AsyncMock(return_value=ProbeResult(True)))
     async with TestNode(tmp_path, "hollow") as node:
         assert node.agent is not None
         node.api.put("configmaps", {"metadata": {"name": "m"}, **DATA})

@@ -9,8 +9,8 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.pods.probe_requests import ProbeResult, grpc_health
-from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
+from knarr.agent.pods.probing.probe_requests import ProbeResult, grpc_health
+from knarr.agent.pods.probing.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
 
 from tests.support.polling import until

@@ -21,12 +21,12 @@ from . import interrupted
 from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination
 from .env import Sources
-from .hooks import HookError, run_hook
 from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection, is_deleting
 from .pleg import SETTLE_SECONDS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir
-from .probes import ContainerProbes
+from .probing.hooks import HookError, run_hook
+from .probing.probes import ContainerProbes
 from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .resize_actions import Resizer
 from .resources import pod_limits

@@ -29,7 +29,7 @@ from .actions import ContainerHistory, PodActions
 from .admission import demands
 from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished, log_name, reported_statuses
 from .podspec import every_container, pod_dir
-from .probes import KINDS, ContainerProbes, Target
+from .probing.probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .shared import WorkerContext
 from .status import OWNED_CONDITIONS, pod_status

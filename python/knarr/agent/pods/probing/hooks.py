@@ -8,7 +8,7 @@ from typing import Any
 
 from knarr.kits.tasks import describe_error
 
-from ..runtime import Runtime, RuntimeCallError
+from ...runtime import Runtime, RuntimeCallError
 from .probe_requests import PLAIN_HTTP_ERROR, exec_output, http_get, resolve_port, target_host
 
 

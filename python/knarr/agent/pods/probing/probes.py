@@ -19,11 +19,19 @@ from typing import Any
 
 from knarr.kits.tasks import TaskSet
 
-from ..pools import Pools
-from ..runtime import Runtime, RuntimeCallError
-from .env import ConfigError, expand_all
-from .observed import ProbeState
-from .probe_requests import ProbeResult, exec_output, grpc_health, http_get, resolve_port, target_host, tcp_connect
+from ...pools import Pools
+from ...runtime import Runtime, RuntimeCallError
+from ..env import ConfigError, expand_all
+from ..observed import ProbeState
+from .probe_requests import (
+    ProbeResult,
+    exec_output,
+    grpc_health,
+    http_get,
+    resolve_port,
+    target_host,
+    tcp_connect,
+)
 
 log = logging.getLogger(__name__)
 

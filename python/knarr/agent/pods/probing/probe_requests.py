@@ -13,8 +13,8 @@ from ipaddress import ip_address
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from ..pools import threads
-from ..runtime import ExecResult
+from ...pools import threads
+from ...runtime import ExecResult
 
 BODY_BYTES_MAX = 10 << 10
 RESPONSE_BYTES_MAX = 128 << 10
