@@ -24,16 +24,13 @@ pub struct DiskError {
     pub operation: &'static str,
     /// The file's name inside the directory; empty for the directory itself.
     pub file: String,
-    /// What went wrong.
     pub kind: DiskErrorKind,
 }
 
 /// The kinds of failures that callers distinguish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskErrorKind {
-    /// The file does not exist.
     NotFound,
-    /// The file already exists.
     Exists,
     /// No space is left on the device.
     Full,
@@ -71,9 +68,7 @@ pub trait File: Send {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, DiskError>;
     /// Makes content and length durable (fdatasync).
     fn sync_data(&mut self) -> Result<(), DiskError>;
-    /// Length in bytes.
     fn len(&self) -> Result<u64, DiskError>;
-    /// Whether the file is empty.
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
@@ -88,7 +83,6 @@ pub trait Disk: Send + Sync {
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError>;
     /// Renames, replacing the target.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
-    /// Removes a file.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
     /// The names of all files, sorted.
     fn list(&self) -> Result<Vec<String>, DiskError>;

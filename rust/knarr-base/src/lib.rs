@@ -24,7 +24,7 @@ pub mod rng;
 pub use clock::{Clock, Instant, WallTime};
 pub use disk::{Disk, DiskError, DiskErrorKind, File};
 pub use net::Net;
-pub use restart::restart_on_panic;
+pub use restart::{panic_message, restart_on_panic};
 pub use rng::{Rng, SeededRng};
 
 /// A boxed future that can be passed between crates.
@@ -67,7 +67,6 @@ position! {
 }
 
 impl Revision {
-    /// The next revision.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

@@ -64,8 +64,7 @@ pub const HISTORY_SECONDS: u64 = 300;
 pub const MAINTENANCE_SECONDS: u64 = 5;
 /// Bytes of superseded versions in memory beyond which history is compacted early.
 pub const HISTORY_BYTES_MAX: usize = 512 << 20;
-/// Number of superseded versions of one key that are each encoded relative to the next one, before one is stored in
-/// full. Reading the oldest one decodes at most this many, at about 5 us each.
+/// Maximum number of consecutive delta-encoded versions of a key. Decoding takes about 5 us per version.
 pub const DELTA_CHAIN_MAX: usize = 16;
 /// Bytes of all live records of a key space: the largest default quota, and that of a store without a server.
 pub const SPACE_BYTES_MAX: usize = 8 << 30;
@@ -76,8 +75,7 @@ pub const STORE_LEASES_MAX: usize = 1 << 20;
 pub const AUDIT_SECONDS: u64 = 300;
 /// The longest lease in seconds: etcd's limit.
 pub const LEASE_SECONDS_MAX: i64 = 9_000_000_000;
-/// Milliseconds between two syncs of the log if all waiting writes can be delayed. These are the Lease renewals of
-/// nodes.
+/// Milliseconds between two syncs of the log while only deferrable writes (nodes' Lease renewals) are waiting.
 pub const DEFERRED_SYNC_MS: u64 = 5;
 /// Maximum number of one member's proposals that wait for their outcome.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 1 << 16;
@@ -105,7 +103,7 @@ pub const PROTOBUF_CACHE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of custom objects cached after a webhook has converted them to another version, with their stored forms: about
 /// 10,000 objects. Without a webhook there are none.
 pub const CONVERTED_BYTES_MAX: usize = 32 << 20;
-/// Number of updates kept to recognize the next one of the same object. For a Lease, each takes about 600 bytes.
+/// Number of objects whose last update is cached to speed up the next. A Lease takes about 600 bytes.
 pub const RENEWALS_MAX: usize = 1 << 18;
 /// Stored bytes of the objects that admission caches in parsed form: about 10,000 Namespaces and ServiceAccounts.
 pub const PARSED_READS_BYTES_MAX: usize = 4 << 20;
@@ -124,8 +122,7 @@ pub const TICK_MS: u64 = 50;
 pub const ELECTION_TICKS: usize = 20;
 /// Ticks between heartbeats of a leader.
 pub const HEARTBEAT_TICKS: usize = 2;
-/// Ticks between candidates if the leader closed its connections: the next in line waits this long for the one before
-/// it.
+/// Ticks between the campaigns of successive voters after the leader disconnects, to avoid split votes.
 pub const STAGGER_TICKS: u64 = 3;
 /// Ticks after which a silent member counts as gone: three seconds, so that clients are no longer sent to it after five
 /// seconds.

@@ -13,8 +13,7 @@ pub fn restart_on_panic(mut work: impl FnMut(), mut on_panic: impl FnMut(&str)) 
     }
 }
 
-/// The message of a panic.
-fn panic_message(panic: &(dyn Any + Send)) -> &str {
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let literal = panic.downcast_ref::<&str>().copied();
     literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("a panic without words")
 }

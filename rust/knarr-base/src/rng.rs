@@ -28,13 +28,12 @@ pub trait Rng: Send {
 
 /// SplitMix64 (Steele, Lea, Flood 2014): one word of state; equal seeds give equal numbers on every machine. Not for
 /// cryptographic keys.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SeededRng {
     state: u64,
 }
 
 impl SeededRng {
-    /// A generator that starts at `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { state: seed }

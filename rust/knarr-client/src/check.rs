@@ -6,7 +6,7 @@
 use knarr_value::types::{Shape, TypeId, TypeTable};
 use knarr_value::{Quantity, Value};
 
-/// The first mistake, or None. value: an object with apiVersion and kind.
+/// Returns the first mistake in an object, which must have `apiVersion` and `kind`.
 pub fn check(types: &TypeTable, value: &Value) -> Option<String> {
     let api_version = value.str_at(&["apiVersion"]);
     let kind = value.str_at(&["kind"]);

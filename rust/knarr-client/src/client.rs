@@ -21,7 +21,6 @@ use tokio::sync::{Semaphore, watch};
 use crate::config::{Config, Server};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
-use crate::error::describe_with_causes;
 use crate::pool::{Lease, Pool, StreamSlot};
 use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
@@ -36,7 +35,7 @@ const WARNINGS_MAX: usize = 100;
 /// A stream without data for this long is dead, because bookmarks arrive every minute.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
 
-/// One request. path: encoded, including the query.
+/// One request. Its path is percent-encoded and includes the query.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub method: Method,
@@ -47,7 +46,7 @@ pub struct Call {
     pub timeout: Duration,
 }
 
-/// A response with any code. retry_after: the seconds that the server asked to wait.
+/// A response with any status code. `retry_after` is in seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub code: u16,
@@ -71,8 +70,8 @@ struct Inner {
 
 /// Holds a connection or HTTP/2 stream slot while its response is read.
 enum ConnectionGuard {
-    Many(#[allow(dead_code, reason = "held for its drop")] StreamSlot),
-    One(http1::SendRequest<Body>, usize),
+    Http2(#[allow(dead_code, reason = "held for its drop")] StreamSlot),
+    Http1(http1::SendRequest<Body>, usize),
 }
 
 impl Client {
@@ -82,11 +81,11 @@ impl Client {
         if servers.is_empty() {
             return Err(Error::Config("no server is named".to_owned()));
         }
-        let shown = Arc::new(ClientCertificate::default());
+        let client_certificate = Arc::new(ClientCertificate::default());
         if !config.certificate.is_empty() {
-            shown.set(&config.certificate, &config.key)?;
+            client_certificate.set(&config.certificate, &config.key)?;
         }
-        let (multiplexed, plain) = build_tls_configs(config, shown.clone())?;
+        let (multiplexed, plain) = build_tls_configs(config, client_certificate.clone())?;
         let proxy = Proxy::parse(&config.proxy)?;
         let dials = Arc::new(Semaphore::new(DIALS_MAX));
         let dialer = Dialer { multiplexed, plain, server_name: config.server_name.clone(), proxy, dials };
@@ -98,7 +97,7 @@ impl Client {
                 .map_err(|_| Error::Config(format!("{name:?} cannot be a header's name")))?;
             headers.append(name, value);
         }
-        let credentials = Arc::new(Credentials::new(config.login.clone(), shown)?);
+        let credentials = Arc::new(Credentials::new(config.login.clone(), client_certificate)?);
         let pool = Arc::new(Pool::new(dialer, servers));
         Ok(Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) })
     }
@@ -156,15 +155,8 @@ impl Client {
     /// may have taken effect.
     pub fn request<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Answer, Error>> {
         Box::pin(async move {
-            let late = || {
-                Error::Timeout(format!(
-                    "{} {}: no response within {} s",
-                    call.method,
-                    call.path,
-                    call.timeout.as_secs()
-                ))
-            };
-            tokio::time::timeout(call.timeout, self.request_with_retries(call)).await.map_err(|_| late())?
+            let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
+            tokio::time::timeout(call.timeout, self.request_with_retries(call)).await.map_err(late)?
         })
     }
 
@@ -172,7 +164,7 @@ impl Client {
         let mut busy = 0;
         let mut broken = 0;
         loop {
-            let (response, held, server) = self.send(call).await?;
+            let (response, guard, server) = self.send(call).await?;
             let code = response.status().as_u16();
             let retry_after = retry_after(&response);
             self.record_warnings(response.headers());
@@ -182,9 +174,9 @@ impl Client {
                     broken += 1;
                     continue;
                 }
-                Err(error) => return Err(broken_connection(call, &error)),
+                Err(error) => return Err(Error::broken(&call.method, &call.path, &error)),
             };
-            self.release_connection(held);
+            self.release_connection(guard);
             if let (429 | 503, Some(seconds)) = (code, retry_after)
                 && busy < BUSY_RETRIES
             {
@@ -199,27 +191,19 @@ impl Client {
         }
     }
 
-    /// A GET whose body is read as it arrives. Errors: as for `request`; Ok(Err(..)) is a response with code 400 or
-    /// higher.
+    /// Sends a GET and streams its body. A status of 400 or higher gives `Ok(Err(response))`.
     pub fn stream<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Result<Stream, Answer>, Error>> {
         Box::pin(async move {
-            let late = || {
-                Error::Timeout(format!(
-                    "{} {}: no response within {} s",
-                    call.method,
-                    call.path,
-                    call.timeout.as_secs()
-                ))
-            };
-            let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(|_| late())?;
-            let (response, held, _) = sent?;
+            let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
+            let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(late)?;
+            let (response, guard, _) = sent?;
             if response.status().as_u16() < 400 {
-                return Ok(Ok(Stream { body: response.into_body(), held, what: call.path.clone() }));
+                return Ok(Ok(Stream { body: response.into_body(), guard, what: call.path.clone() }));
             }
             let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
-            let body =
-                response.into_body().collect().await.map_err(|error| broken_connection(call, &error))?.to_bytes();
-            self.release_connection(held);
+            let body = response.into_body().collect().await;
+            let body = body.map_err(|error| Error::broken(&call.method, &call.path, &error))?.to_bytes();
+            self.release_connection(guard);
             Ok(Err(Answer { code, retry_after, body }))
         })
     }
@@ -250,7 +234,7 @@ impl Client {
         })
     }
 
-    /// The head of the response from the first server that accepts the request.
+    /// Sends a request to the first server that accepts it, and returns once the response headers arrive.
     async fn send(&self, call: &Call) -> Result<(Response<Incoming>, ConnectionGuard, usize), Error> {
         let inner = &*self.inner;
         let mut tries = 0;
@@ -265,14 +249,14 @@ impl Client {
                 metrics::record(&call.method, &inner.pool.servers[server], status, began.elapsed());
             };
             let lease = inner.pool.lease().await.inspect_err(|_| record(0, None))?;
-            let (sent, held, server) = match lease {
-                Lease::Many { mut sender, place, server } => {
+            let (sent, guard, server) = match lease {
+                Lease::Http2 { mut sender, slot, server } => {
                     let request = self.build_request(call, &inner.pool.servers[server], header, true)?;
-                    (sender.send_request(request).await, ConnectionGuard::Many(place), server)
+                    (sender.send_request(request).await, ConnectionGuard::Http2(slot), server)
                 }
-                Lease::One { mut sender, server } => {
+                Lease::Http1 { mut sender, server } => {
                     let request = self.build_request(call, &inner.pool.servers[server], header, false)?;
-                    (sender.send_request(request).await, ConnectionGuard::One(sender, server), server)
+                    (sender.send_request(request).await, ConnectionGuard::Http1(sender, server), server)
                 }
             };
             record(server, sent.as_ref().ok().map(Response::status));
@@ -280,12 +264,12 @@ impl Client {
                 Ok(response) if response.status().as_u16() == 401 && !renewed && inner.credentials.invalidate() => {
                     renewed = true;
                 }
-                Ok(response) => return Ok((response, held, server)),
+                Ok(response) => return Ok((response, guard, server)),
                 Err(error) => {
                     // Canceled: the connection was closed before the request was sent.
                     let again = error.is_canceled() || call.method == Method::GET;
                     if !again || tries >= BROKEN_RETRIES {
-                        return Err(broken_connection(call, &error));
+                        return Err(Error::broken(&call.method, &call.path, &error));
                     }
                     tries += 1;
                 }
@@ -298,15 +282,15 @@ impl Client {
         call: &Call,
         server: &Server,
         login: Option<HeaderValue>,
-        whole: bool,
+        is_http2: bool,
     ) -> Result<Request<Body>, Error> {
         let mut request = Request::new(Full::new(call.body.clone()));
         *request.method_mut() = call.method.clone();
-        *request.uri_mut() = server.uri(&call.path, whole)?;
-        *request.version_mut() = if whole { Version::HTTP_2 } else { Version::HTTP_11 };
+        *request.uri_mut() = server.uri(&call.path, is_http2)?;
+        *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let headers = request.headers_mut();
         headers.clone_from(&self.inner.headers);
-        if !whole {
+        if !is_http2 {
             headers.insert(HOST, server.host_header.clone());
         }
         headers.insert(ACCEPT, call.accept.clone());
@@ -327,8 +311,8 @@ impl Client {
         }
     }
 
-    fn release_connection(&self, held: ConnectionGuard) {
-        if let ConnectionGuard::One(sender, server) = held {
+    fn release_connection(&self, guard: ConnectionGuard) {
+        if let ConnectionGuard::Http1(sender, server) = guard {
             tokio::spawn(self.inner.pool.clone().release(sender, server));
         }
     }
@@ -357,21 +341,11 @@ fn parse_warning(header: &HeaderValue) -> Option<String> {
     Some(text)
 }
 
-fn broken_connection(call: &Call, error: &hyper::Error) -> Error {
-    let effect = if call.method == Method::GET { "" } else { "; whether it took effect is unknown" };
-    Error::Broken(format!(
-        "{} {}: the connection was lost ({}){effect}",
-        call.method,
-        call.path,
-        describe_with_causes(error)
-    ))
-}
-
 /// A response that is read in pieces.
 pub struct Stream {
     body: Incoming,
     #[allow(dead_code, reason = "the connection lives as long as the answer is read")]
-    held: ConnectionGuard,
+    guard: ConnectionGuard,
     what: String,
 }
 
@@ -384,13 +358,7 @@ impl Stream {
                 |_| Error::Timeout(format!("GET {}: received nothing for {} s", self.what, SILENCE_MAX.as_secs()));
             match frame.map_err(silent)? {
                 None => return Ok(None),
-                Some(Err(error)) => {
-                    return Err(Error::Broken(format!(
-                        "GET {}: the connection was lost ({})",
-                        self.what,
-                        describe_with_causes(&error)
-                    )));
-                }
+                Some(Err(error)) => return Err(Error::broken(&Method::GET, &self.what, &error)),
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data()
                         && !data.is_empty()

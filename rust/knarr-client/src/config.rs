@@ -90,12 +90,12 @@ impl Server {
     }
 
     /// The URI of `path` on this server; absolute for HTTP/2, which has no Host header.
-    pub fn uri(&self, path: &str, whole: bool) -> Result<Uri, Error> {
+    pub fn uri(&self, path: &str, is_http2: bool) -> Result<Uri, Error> {
         let path = if self.prefix.is_empty() { path.to_owned() } else { format!("{}{path}", self.prefix) };
         let wrong = |path: &str| Error::Config(format!("{path:?} is not a path"));
         let path = PathAndQuery::try_from(path.as_str()).map_err(|_| wrong(&path))?;
         let mut parts = http::uri::Parts::default();
-        if whole {
+        if is_http2 {
             parts.scheme = Some(if self.secure { Scheme::HTTPS } else { Scheme::HTTP });
             parts.authority = Some(self.authority.clone());
         }

@@ -31,14 +31,14 @@ struct CachedHeader {
 /// Provides and renews a client's credentials.
 pub struct Credentials {
     login: Mutex<Login>,
-    shown: Arc<ClientCertificate>,
+    client_certificate: Arc<ClientCertificate>,
     current: Mutex<CachedHeader>,
     /// Held while a plugin runs, so that concurrent requests start it only once.
     renewing: tokio::sync::Mutex<()>,
 }
 
 impl Credentials {
-    pub fn new(login: Login, shown: Arc<ClientCertificate>) -> Result<Self, Error> {
+    pub fn new(login: Login, client_certificate: Arc<ClientCertificate>) -> Result<Self, Error> {
         let header = match &login {
             Login::Token(token) => Some(bearer_header(token)?),
             Login::Basic(pair) => Some(sensitive_header(format!("Basic {}", STANDARD.encode(pair)))?),
@@ -48,7 +48,7 @@ impl Credentials {
         let current = CachedHeader { header, due: renewed.then(Instant::now) };
         Ok(Self {
             login: Mutex::new(login),
-            shown,
+            client_certificate,
             current: Mutex::new(current),
             renewing: tokio::sync::Mutex::default(),
         })
@@ -67,7 +67,7 @@ impl Credentials {
         if let Some(header) = self.unexpired_header() {
             return Ok((header, false));
         }
-        let _alone = self.renewing.lock().await;
+        let _guard = self.renewing.lock().await;
         if let Some(header) = self.unexpired_header() {
             return Ok((header, false));
         }
@@ -76,21 +76,16 @@ impl Credentials {
             Login::File(path) => {
                 let text = std::fs::read_to_string(&path)
                     .map_err(|error| Error::Credentials(format!("the token file {path} cannot be read: {error}")))?;
-                (
-                    CachedHeader {
-                        header: Some(bearer_header(text.trim())?),
-                        due: Some(Instant::now() + FILE_AGE_MAX),
-                    },
-                    false,
-                )
+                let header = Some(bearer_header(text.trim())?);
+                (CachedHeader { header, due: Some(Instant::now() + FILE_AGE_MAX) }, false)
             }
             Login::Certificate { certificate, key } => {
                 let changed = self.reload_certificate(&certificate, &key)?;
                 (CachedHeader { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }, changed)
             }
             Login::Exec(exec) => {
-                let shown = self.shown.clone();
-                let work = tokio::task::spawn_blocking(move || run_plugin(&exec, &shown));
+                let client_certificate = self.client_certificate.clone();
+                let work = tokio::task::spawn_blocking(move || run_plugin(&exec, &client_certificate));
                 work.await.map_err(|error| Error::Credentials(error.to_string()))??
             }
             Login::None | Login::Token(_) | Login::Basic(_) => return Ok((self.current.lock().header.clone(), false)),
@@ -107,11 +102,11 @@ impl Credentials {
             std::fs::read(path)
                 .map_err(|error| Error::Credentials(format!("the client certificate {path} cannot be read: {error}")))
         };
-        let renewed = read(certificate).and_then(|found| self.shown.renew(&found, &read(key)?));
-        if renewed.is_err() && self.shown.has_certs() { Ok(false) } else { renewed }
+        let renewed = read(certificate).and_then(|found| self.client_certificate.renew(&found, &read(key)?));
+        if renewed.is_err() && self.client_certificate.has_certs() { Ok(false) } else { renewed }
     }
 
-    /// The server refused the credentials: load them again if possible. Returns whether a retry makes sense.
+    /// Marks the credentials for reloading after a 401. Returns false if they are static.
     pub fn invalidate(&self) -> bool {
         let mut current = self.current.lock();
         if current.due.is_none() && !matches!(*self.login.lock(), Login::Exec(_)) {
@@ -140,7 +135,7 @@ fn bearer_header(token: &str) -> Result<HeaderValue, Error> {
 }
 
 /// Runs a plugin and reads its ExecCredential.
-fn run_plugin(exec: &Exec, shown: &ClientCertificate) -> Result<(CachedHeader, bool), Error> {
+fn run_plugin(exec: &Exec, client_certificate: &ClientCertificate) -> Result<(CachedHeader, bool), Error> {
     let fail = |why: String| {
         let hint = if exec.install_hint.is_empty() { String::new() } else { format!(": {}", exec.install_hint.trim()) };
         Error::Credentials(format!("the credential plugin {:?} {why}{hint}", exec.command))
@@ -162,7 +157,7 @@ fn run_plugin(exec: &Exec, shown: &ClientCertificate) -> Result<(CachedHeader, b
     let header = text("token").map(bearer_header).transpose()?;
     let certificate = match (text("clientCertificateData"), text("clientKeyData")) {
         (Some(certificate), Some(key)) => {
-            shown.set(certificate.as_bytes(), key.as_bytes())?;
+            client_certificate.set(certificate.as_bytes(), key.as_bytes())?;
             true
         }
         _ => false,

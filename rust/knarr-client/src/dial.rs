@@ -1,6 +1,7 @@
 //! Opens an HTTP connection to an address: through the proxy, with TCP and TLS, using the protocol that both sides
 //! prefer.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,8 +47,8 @@ pub type Body = Full<Bytes>;
 
 /// A connection that accepts requests.
 pub enum Sender {
-    One(http1::SendRequest<Body>),
-    Many(http2::SendRequest<Body>),
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::SendRequest<Body>),
 }
 
 /// The settings with which a client connects to its servers.
@@ -57,7 +58,7 @@ pub struct Dialer {
     pub plain: Arc<ClientConfig>,
     pub server_name: String,
     pub proxy: Option<Proxy>,
-    /// Has [`DIALS_MAX`] permits, for all clones.
+    /// Limits the concurrent dials of all clones to [`DIALS_MAX`].
     pub dials: Arc<Semaphore>,
 }
 
@@ -76,8 +77,8 @@ impl Proxy {
             return Ok(None);
         }
         let wrong = || {
-            let shown = redact_credentials(url);
-            Error::Config(format!("proxy {shown:?}: only http://HOST:PORT and socks5://HOST:PORT are supported"))
+            let redacted = redact_credentials(url);
+            Error::Config(format!("proxy {redacted:?}: only http://HOST:PORT and socks5://HOST:PORT are supported"))
         };
         let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
         let socks = match scheme {
@@ -123,7 +124,7 @@ fn percent_decoded(text: &str) -> Vec<u8> {
 impl Dialer {
     /// A connection for requests, with HTTP/2 if the server supports it.
     pub async fn connect_http(&self, server: &Server) -> Result<Sender, Error> {
-        let (wire, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
+        let (transport, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
@@ -132,22 +133,22 @@ impl Dialer {
                 .keep_alive_timeout(PING_TIMEOUT)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .handshake(TokioIo::new(wire))
+                .handshake(TokioIo::new(transport))
                 .await
                 .map_err(failed)?;
             tokio::spawn(connection); // its error also appears in the running requests
-            return Ok(Sender::Many(sender));
+            return Ok(Sender::Http2(sender));
         }
-        let (sender, connection) = http1::handshake(TokioIo::new(wire)).await.map_err(failed)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(transport)).await.map_err(failed)?;
         tokio::spawn(connection);
-        Ok(Sender::One(sender))
+        Ok(Sender::Http1(sender))
     }
 
     /// A connection for a single request that will be upgraded.
     pub async fn connect_for_upgrade(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
-        let (wire, _) = self.connect_stream(server, &self.plain).await?;
+        let (transport, _) = self.connect_stream(server, &self.plain).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
-        let (sender, connection) = http1::handshake(TokioIo::new(wire)).await.map_err(failed)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(transport)).await.map_err(failed)?;
         tokio::spawn(connection.with_upgrades());
         Ok(sender)
     }
@@ -186,9 +187,9 @@ impl Dialer {
             None => (server.host.as_str(), server.port),
         };
         let by = if self.proxy.is_some() { format!(" by the proxy {host}:{port}") } else { String::new() };
-        let failed = |error: std::io::Error| {
+        let failed = |error: io::Error| {
             let why = match error.kind() {
-                std::io::ErrorKind::ConnectionRefused => "nothing listens there (connection refused)".to_owned(),
+                io::ErrorKind::ConnectionRefused => "nothing listens there (connection refused)".to_owned(),
                 _ => error.to_string(),
             };
             Error::Unreachable(format!("{server}{by}: {why}"))
@@ -209,7 +210,7 @@ impl Dialer {
 }
 
 /// Explains a failed handshake, and what to do.
-fn describe_handshake_error(error: &std::io::Error) -> String {
+fn describe_handshake_error(error: &io::Error) -> String {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let Some(rustls::Error::InvalidCertificate(why)) = cause else { return format!("TLS: {error}") };
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
@@ -227,55 +228,52 @@ fn describe_handshake_error(error: &std::io::Error) -> String {
     }
 }
 
-fn proxy_error(why: impl Into<String>) -> std::io::Error {
-    std::io::Error::other(why.into())
-}
-
 /// Opens a tunnel through an HTTP proxy with `CONNECT` (RFC 9110).
-async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::io::Result<()> {
+async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> io::Result<()> {
     let to = if server.host.contains(':') {
         format!("[{}]:{}", server.host, server.port)
     } else {
         format!("{}:{}", server.host, server.port)
     };
-    let mut ask = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n");
+    let mut request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n");
     if !proxy.authorization.is_empty() {
-        ask.push_str(&format!("Proxy-Authorization: {}\r\n", proxy.authorization));
+        request.push_str(&format!("Proxy-Authorization: {}\r\n", proxy.authorization));
     }
-    ask.push_str("\r\n");
-    stream.write_all(ask.as_bytes()).await?;
+    request.push_str("\r\n");
+    stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
         if answer.len() > PROXY_ANSWER_BYTES_MAX {
-            return Err(proxy_error("its response to CONNECT is too long"));
+            return Err(io::Error::other("its response to CONNECT is too long"));
         }
         answer.push(stream.read_u8().await?); // read byte by byte, because the following bytes belong to TLS
     }
     let first = String::from_utf8_lossy(&answer);
     let first = first.lines().next().unwrap_or_default();
     if first.split(' ').nth(1) != Some("200") {
-        return Err(proxy_error(format!("it responded with {first:?}")));
+        return Err(io::Error::other(format!("it responded with {first:?}")));
     }
     Ok(())
 }
 
 /// SOCKS 5 without a password; the proxy resolves the name (RFC 1928).
-async fn open_socks_tunnel(stream: &mut TcpStream, server: &Server) -> std::io::Result<()> {
-    let length = u8::try_from(server.host.len()).map_err(|_| proxy_error("the host's name is too long for SOCKS"))?;
+async fn open_socks_tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
+    let length =
+        u8::try_from(server.host.len()).map_err(|_| io::Error::other("the host's name is too long for SOCKS"))?;
     stream.write_all(&[5, 1, 0]).await?;
     let mut chosen = [0; 2];
     stream.read_exact(&mut chosen).await?;
     if chosen != [5, 0] {
-        return Err(proxy_error("it requires a password, or is not a SOCKS 5 proxy"));
+        return Err(io::Error::other("it requires a password, or is not a SOCKS 5 proxy"));
     }
-    let mut ask = vec![5, 1, 0, 3, length];
-    ask.extend_from_slice(server.host.as_bytes());
-    ask.extend_from_slice(&server.port.to_be_bytes());
-    stream.write_all(&ask).await?;
+    let mut request = vec![5, 1, 0, 3, length];
+    request.extend_from_slice(server.host.as_bytes());
+    request.extend_from_slice(&server.port.to_be_bytes());
+    stream.write_all(&request).await?;
     let mut answer = [0; 4];
     stream.read_exact(&mut answer).await?;
     if answer[1] != 0 {
-        return Err(proxy_error(format!("it could not connect (SOCKS reply {})", answer[1])));
+        return Err(io::Error::other(format!("it could not connect (SOCKS reply {})", answer[1])));
     }
     let bound = match answer[3] {
         1 => 4,

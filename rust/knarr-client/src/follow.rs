@@ -22,15 +22,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method};
-use knarr_view::{Feed, Page};
+use knarr_view::Receiver;
 
 use crate::{Answer, Call, Client, Error};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(800);
 const BACKOFF_RECONNECT: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// The requested duration of a watch. The actual one is random, up to twice as long, so that watches do not all end at
-/// once.
+/// The minimum duration of a watch. Jitter adds up to as much again, so that watches do not all end at once.
 const WATCH_SECONDS: u64 = 300;
 /// After this many watches in a row that the server ended immediately, the delay increases.
 const SHORT_WATCHES_MAX: u32 = 100;
@@ -38,7 +37,7 @@ const SHORT_WATCHES_MAX: u32 = 100;
 const WORKING_WATCH_MIN: Duration = Duration::from_secs(5);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What to watch. select: an encoded query (`labelSelector=..&fieldSelector=..`), possibly empty.
+/// The collection to watch. `select` is an encoded query (`labelSelector=..&fieldSelector=..`), or empty.
 #[derive(Clone, Debug)]
 pub struct Follow {
     pub path: String,
@@ -47,42 +46,6 @@ pub struct Follow {
     pub list_accept: HeaderValue,
     /// Objects per list request.
     pub page: usize,
-}
-
-/// What a list and its watch are read into, such as the [`Feed`] of a view.
-pub trait Receiver: Send + Sync {
-    /// A list begins. Objects that it does not contain are gone when it ends.
-    fn begin(&self);
-    /// One list response.
-    fn page(&self, body: &[u8]) -> Result<Page, knarr_view::Error>;
-    /// The list is complete. revision: that of the list.
-    fn finish(&self, revision: &str);
-    /// Called when a watch begins. Discards incomplete data of the previous watch.
-    fn reset(&self);
-    /// Bytes of a watch, split anywhere. Returns the newest revision, or 0.
-    fn chunk(&self, body: &[u8]) -> Result<u64, knarr_view::Error>;
-}
-
-impl Receiver for Feed {
-    fn begin(&self) {
-        Feed::begin_list(self);
-    }
-
-    fn page(&self, body: &[u8]) -> Result<Page, knarr_view::Error> {
-        Feed::apply_page(self, body)
-    }
-
-    fn finish(&self, revision: &str) {
-        Feed::finish_list(self, revision);
-    }
-
-    fn reset(&self) {
-        Feed::discard_partial_event(self);
-    }
-
-    fn chunk(&self, body: &[u8]) -> Result<u64, knarr_view::Error> {
-        Feed::apply_chunk(self, body)
-    }
 }
 
 /// Receives notifications. It is called on the client's threads, and must not block.
@@ -121,11 +84,8 @@ fn is_revision_too_large(status: &serde_json::Value) -> bool {
 }
 
 fn classify_response(answer: &Answer) -> Interruption {
-    if answer.code == 410 {
-        return Interruption::Expired;
-    }
     let status: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if is_revision_too_large(&status) {
+    if answer.code == 410 || is_revision_too_large(&status) {
         return Interruption::Expired;
     }
     let why = status["message"].as_str().map_or_else(|| format!("the server answered {}", answer.code), str::to_owned);
@@ -205,7 +165,7 @@ impl Client {
     /// Lists all pages. The first list accepts any revision from the server's cache. After an expiry that could lead to
     /// the same 410 again, so then the newest state is requested.
     async fn list(&self, follow: &Follow, feed: &dyn Receiver, newest: bool) -> Result<String, Interruption> {
-        feed.begin();
+        feed.begin_list();
         let any = if newest { "" } else { "&resourceVersion=0&resourceVersionMatch=NotOlderThan" };
         let mut query = format!("limit={}{any}", follow.page);
         loop {
@@ -213,9 +173,9 @@ impl Client {
             if answer.code >= 400 {
                 return Err(classify_response(&answer));
             }
-            let page = feed.page(&answer.body).map_err(classify_view_error)?;
+            let page = feed.apply_page(&answer.body).map_err(classify_view_error)?;
             if page.continue_token.is_empty() {
-                feed.finish(&page.resource_version);
+                feed.finish_list(&page.resource_version);
                 return Ok(page.resource_version);
             }
             query = format!("limit={}&continue={}", follow.page, percent_encode(&page.continue_token));
@@ -233,14 +193,12 @@ impl Client {
         let query =
             format!("watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&resourceVersion={}", state.revision);
         let began = Instant::now();
-        feed.reset();
-        let mut stream = match self.stream(&build_get(follow, &query, &follow.accept)).await? {
-            Ok(stream) => stream,
-            Err(answer) => return Err(classify_response(&answer)),
-        };
+        feed.discard_partial_event();
+        let opened = self.stream(&build_get(follow, &query, &follow.accept)).await?;
+        let mut stream = opened.map_err(|answer| classify_response(&answer))?;
         let ended = loop {
             match stream.next().await {
-                Ok(Some(chunk)) => match feed.chunk(&chunk) {
+                Ok(Some(chunk)) => match feed.apply_chunk(&chunk) {
                     Ok(0) => {}
                     Ok(revision) => {
                         state.revision = revision.to_string();

@@ -33,7 +33,7 @@ pub use check::check;
 pub use client::{Answer, Call, Client, Stream};
 pub use config::{Config, Exec, Login};
 pub use error::Error;
-pub use follow::{Follow, Observer, Receiver};
+pub use follow::{Follow, Observer};
 pub use metrics::write_metrics;
 pub use plan::{Step, StepResult};
 pub use socket::Socket;

@@ -27,7 +27,7 @@ pub struct Step {
     pub missing_ok: bool,
     /// 409 with reason AlreadyExists counts as success.
     pub exists_ok: bool,
-    /// A check, not a write: the object with this uid must be gone. If it still exists, this is a conflict.
+    /// If set, the step only checks that the object with this uid is gone, and reports a conflict otherwise.
     pub absent: Option<Box<str>>,
 }
 
@@ -46,12 +46,6 @@ pub enum StepResult {
     Failed(Error),
 }
 
-impl StepResult {
-    fn is_failure(&self) -> bool {
-        matches!(self, Self::Refused(_) | Self::Failed(_))
-    }
-}
-
 impl Client {
     /// Sends a plan. Returns the results of its steps, in order.
     pub async fn execute(&self, steps: &[Step]) -> Vec<StepResult> {
@@ -62,10 +56,10 @@ impl Client {
             let (mut waiting, mut sent, mut failed) = (group.iter(), FuturesUnordered::new(), false);
             loop {
                 for &at in waiting.by_ref().take(CONCURRENT_MAX - sent.len()) {
-                    sent.push(self.execute_indexed_step(at, &steps[at]));
+                    sent.push(async move { (at, self.execute_step(&steps[at]).await) });
                 }
                 let Some((at, outcome)) = sent.next().await else { break };
-                failed |= outcome.is_failure();
+                failed |= matches!(outcome, StepResult::Refused(_) | StepResult::Failed(_));
                 done[at] = outcome;
             }
             if failed {
@@ -75,20 +69,11 @@ impl Client {
         done
     }
 
-    async fn execute_indexed_step(&self, at: usize, step: &Step) -> (usize, StepResult) {
-        (at, self.execute_step(step).await)
-    }
-
     async fn execute_step(&self, step: &Step) -> StepResult {
         match self.request(&step.call).await {
             Err(error) => StepResult::Failed(error),
-            Ok(answer) if answer.code >= 400 => {
-                if is_tolerated(step, &answer) {
-                    StepResult::Nothing
-                } else {
-                    StepResult::Refused(answer)
-                }
-            }
+            Ok(answer) if answer.code >= 400 && is_tolerated(step, &answer) => StepResult::Nothing,
+            Ok(answer) if answer.code >= 400 => StepResult::Refused(answer),
             Ok(answer) => {
                 let written = parse_written(&answer.body);
                 match (&step.absent, &written) {
@@ -155,6 +140,6 @@ mod tests {
         assert_eq!(parse_written(body), StepResult::Written { name: "a".into(), uid: "u".into(), revision: 7 });
         let status = br#"{"kind":"Status","metadata":{},"status":"Success"}"#;
         assert_eq!(parse_written(status), StepResult::Written { name: "".into(), uid: "".into(), revision: 0 });
-        assert!(parse_written(b"<html>").is_failure());
+        assert!(matches!(parse_written(b"<html>"), StepResult::Failed(_)));
     }
 }

@@ -20,7 +20,7 @@ pub struct Pool {
     pub servers: Vec<Server>,
     /// The server that responded last.
     current: AtomicUsize,
-    many: Mutex<Vec<SharedConnection>>,
+    shared: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, usize)>>,
     /// Held while a connection is opened, so that concurrent requests share it.
     opening: tokio::sync::Mutex<()>,
@@ -45,10 +45,10 @@ impl Drop for StreamSlot {
     }
 }
 
-/// A connection for one request. server: its index.
+/// A connection that is borrowed for one request, with the index of its server.
 pub enum Lease {
-    One { sender: http1::SendRequest<Body>, server: usize },
-    Many { sender: http2::SendRequest<Body>, place: StreamSlot, server: usize },
+    Http1 { sender: http1::SendRequest<Body>, server: usize },
+    Http2 { sender: http2::SendRequest<Body>, slot: StreamSlot, server: usize },
 }
 
 impl Pool {
@@ -57,7 +57,7 @@ impl Pool {
             dialer,
             servers,
             current: AtomicUsize::new(0),
-            many: Mutex::default(),
+            shared: Mutex::default(),
             idle: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             is_http1: AtomicBool::new(false),
@@ -73,7 +73,7 @@ impl Pool {
         if self.is_http1.load(Ordering::Relaxed) {
             return self.open().await;
         }
-        let _alone = self.opening.lock().await;
+        let _guard = self.opening.lock().await;
         match self.lease_existing() {
             Some(lease) => Ok(lease),
             None => self.open().await,
@@ -89,7 +89,7 @@ impl Pool {
 
     /// Forgets all connections, so that new ones use the changed settings. Running requests continue.
     pub fn clear_connections(&self) {
-        self.many.lock().clear();
+        self.shared.lock().clear();
         self.idle.lock().clear();
     }
 
@@ -113,18 +113,18 @@ impl Pool {
     }
 
     fn lease_existing(&self) -> Option<Lease> {
-        let mut many = self.many.lock();
-        many.retain(|each| !each.sender.is_closed());
-        let free = many.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
+        let mut shared = self.shared.lock();
+        shared.retain(|each| !each.sender.is_closed());
+        let free = shared.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
         if let Some(SharedConnection { sender, active, server }) = free {
             active.fetch_add(1, Ordering::Relaxed);
-            return Some(Lease::Many { sender: sender.clone(), place: StreamSlot(active.clone()), server: *server });
+            return Some(Lease::Http2 { sender: sender.clone(), slot: StreamSlot(active.clone()), server: *server });
         }
-        drop(many);
+        drop(shared);
         let mut idle = self.idle.lock();
         while let Some((sender, server)) = idle.pop() {
             if sender.is_ready() {
-                return Some(Lease::One { sender, server });
+                return Some(Lease::Http1 { sender, server });
             }
         }
         None
@@ -139,14 +139,18 @@ impl Pool {
                 self.opened.send_modify(|count| *count += 1);
             }
             match sender {
-                Ok(Sender::One(sender)) => {
+                Ok(Sender::Http1(sender)) => {
                     self.is_http1.store(true, Ordering::Relaxed);
-                    return Ok(Lease::One { sender, server });
+                    return Ok(Lease::Http1 { sender, server });
                 }
-                Ok(Sender::Many(sender)) => {
+                Ok(Sender::Http2(sender)) => {
                     let active = Arc::new(AtomicUsize::new(1));
-                    self.many.lock().push(SharedConnection { sender: sender.clone(), active: active.clone(), server });
-                    return Ok(Lease::Many { sender, place: StreamSlot(active), server });
+                    self.shared.lock().push(SharedConnection {
+                        sender: sender.clone(),
+                        active: active.clone(),
+                        server,
+                    });
+                    return Ok(Lease::Http2 { sender, slot: StreamSlot(active), server });
                 }
                 Err(error) => {
                     failure = error;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE};
-use http::{StatusCode, request};
+use http::{Method, StatusCode, request};
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::SendRequest;
 use hyper::upgrade::Upgraded;
@@ -21,7 +21,6 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::Error;
 use crate::dial::Body;
-use crate::error::describe_with_causes;
 
 /// The timeout is long, because the server contacts the node before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,9 +44,7 @@ impl Socket {
         protocols: &str,
         path: &str,
     ) -> Result<Self, Error> {
-        let lost = |error: &hyper::Error| {
-            Error::Broken(format!("GET {path}: the connection was lost ({})", describe_with_causes(error)))
-        };
+        let lost = |error| Error::broken(&Method::GET, path, &error);
         // The key only keeps caches from answering in the server's place, so it need not be secret.
         let random = u128::from(RandomState::new().hash_one(1)) << 64 | u128::from(RandomState::new().hash_one(2));
         let request = request
@@ -58,28 +55,26 @@ impl Socket {
             .header(SEC_WEBSOCKET_PROTOCOL, protocols)
             .body(Body::default())
             .map_err(|error| Error::Config(error.to_string()))?;
-        let late = |_| Error::Timeout(format!("GET {path}: no response within {} s", RESPONSE_TIMEOUT.as_secs()));
+        let late = |_| Error::timeout(&Method::GET, path, RESPONSE_TIMEOUT);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await.map_err(late)?;
-        let response = response.map_err(|error| lost(&error))?;
+        let response = response.map_err(lost)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status().as_u16();
-            let body = response.into_body().collect().await.map_err(|error| lost(&error))?.to_bytes().to_vec();
+            let body = response.into_body().collect().await.map_err(lost)?.to_bytes().to_vec();
             return Err(Error::Refused { code, body });
         }
         let chosen = response.headers().get(SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
         let protocol = chosen.unwrap_or_default().to_owned();
-        let upgraded = hyper::upgrade::on(response).await.map_err(|error| lost(&error))?;
-        let wire = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, None).await;
-        let (sink, stream) = wire.split();
+        let upgraded = hyper::upgrade::on(response).await.map_err(lost)?;
+        let transport = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, None).await;
+        let (sink, stream) = transport.split();
         Ok(Self { protocol, sink: Mutex::new(sink), stream: Mutex::new(stream) })
     }
 
     /// Sends bytes on a channel. Errors: the connection is closed.
     pub async fn send(&self, channel: u8, data: &[u8]) -> Result<(), Error> {
-        let mut message = BytesMut::with_capacity(data.len() + 1);
-        message.put_u8(channel);
-        message.put_slice(data);
-        let sent = self.sink.lock().await.send(Message::Binary(message.freeze())).await;
+        let message = [&[channel], data].concat();
+        let sent = self.sink.lock().await.send(Message::Binary(message.into())).await;
         sent.map_err(|error| Error::Broken(format!("the stream has ended: {error}")))
     }
 

@@ -29,7 +29,7 @@ impl ClientCertificate {
     /// Like `set`, if the certificate differs from the current one. Returns whether it does.
     pub fn renew(&self, certificate: &[u8], key: &[u8]) -> Result<bool, Error> {
         let leaf = CertificateDer::from_pem_slice(certificate).ok();
-        if self.0.load().as_ref().is_some_and(|shown| shown.cert.first() == leaf.as_ref()) {
+        if self.0.load().as_ref().is_some_and(|current| current.cert.first() == leaf.as_ref()) {
             return Ok(false);
         }
         self.set(certificate, key)?;
@@ -97,13 +97,13 @@ fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
 /// Returns two TLS configurations: one that prefers HTTP/2, and one with only HTTP/1.1 for upgrades.
 pub fn build_tls_configs(
     config: &Config,
-    shown: Arc<ClientCertificate>,
+    current: Arc<ClientCertificate>,
 ) -> Result<(Arc<ClientConfig>, Arc<ClientConfig>), Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Config(error.to_string()))?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier(config)?));
-    let mut plain = builder.with_client_cert_resolver(shown);
+    let mut plain = builder.with_client_cert_resolver(current);
     if matches!(config.login, Login::Certificate { .. } | Login::Exec(_)) {
         // Disable resumption: a resumed session would keep the old certificate after a renewal.
         plain.resumption = Resumption::disabled();

@@ -39,9 +39,9 @@ pub enum Answer {
     Drop,
 }
 
-/// Answer one query. zone: the cluster domain in lower case without the last dot ("cluster.local"). spin: a number that
-/// differs between queries; it rotates the addresses, so that clients that use the first one are spread.
-pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spin: u32) -> Answer {
+/// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` should differ
+/// between queries: it rotates the addresses, to spread the clients that use only the first.
+pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> Answer {
     let Ok(request) = Message::from_vec(query) else { return format_error(query) };
     if request.metadata.message_type != MessageType::Query {
         return Answer::Drop;
@@ -55,7 +55,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     };
     let (name, kind) = (question.name(), question.query_type());
     let records_max = usize::from(response_bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
-    let zone = Zone { index, domain: zone, rotation: spin, records_max };
+    let zone = Zone { index, domain: zone, rotation, records_max };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {

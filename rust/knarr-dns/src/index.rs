@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 /// A port of a Service or of an endpoint. Its name may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct Port {
     pub number: u16,
 }
 
-/// One ready endpoint. hostname: the pod's, if the Service is its subdomain; else empty.
+/// A ready endpoint. Its hostname is empty unless the pod's subdomain is this Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: IpAddr,
@@ -64,7 +64,7 @@ pub struct Index {
     /// For reverse look-ups: each address with the namespace and name of each Service that has it.
     reverse: BTreeSet<(IpAddr, Arc<(String, String)>)>,
     /// Namespaces without Services also have names below `pod`, so they are stored separately.
-    namespaces: HashMap<String, (), FixedState>,
+    namespaces: HashSet<String, FixedState>,
 }
 
 impl Index {
@@ -89,7 +89,7 @@ impl Index {
     }
 
     pub fn put_namespace(&mut self, namespace: &str) {
-        self.namespaces.insert(namespace.into(), ());
+        self.namespaces.insert(namespace.into());
     }
 
     pub fn remove_namespace(&mut self, namespace: &str) {
@@ -101,7 +101,7 @@ impl Index {
     }
 
     pub fn has_namespace(&self, namespace: &str) -> bool {
-        self.namespaces.contains_key(namespace) || self.services.contains_key(namespace)
+        self.namespaces.contains(namespace) || self.services.contains_key(namespace)
     }
 
     /// The names of an address, without `.svc.ZONE`: the name of the Service that owns it, or else the names of up to

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 
-use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use crate::index::{Endpoint, Index, Port, Service};
@@ -76,7 +76,7 @@ impl Zone<'_> {
         (!names.is_empty()).then(|| records_of_type(name, kind, data))
     }
 
-    /// None: the name does not exist. Aliases within the zone are followed, and left out if they lead to no record.
+    /// Resolves a name, or returns None if it does not exist. Follows aliases within the zone, and omits dead ones.
     pub fn resolve(&self, name: &Name, kind: RecordType) -> Option<Records> {
         let mut found = self.look_up(name, kind)?;
         while let Some(target) = unresolved_alias(&found.answers, kind).filter(|target| self.contains(target)) {
@@ -109,7 +109,7 @@ impl Zone<'_> {
             ["ns", "dns"] => Some(records_of_type(name, kind, self.server_addresses())),
             [namespace, "svc" | "pod"] => self.index.has_namespace(namespace).then(Records::default),
             [dashed, namespace, "pod"] if self.index.has_namespace(namespace) => {
-                Some(records_of_type(name, kind, [address_data(dashed_address(dashed)?)]))
+                Some(records_of_type(name, kind, [RData::from(dashed_address(dashed)?)]))
             }
             [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
                 Service::External { name: target } if rest.is_empty() => alias_records(name, kind, target),
@@ -120,7 +120,7 @@ impl Zone<'_> {
     }
 
     fn server_addresses(&self) -> impl Iterator<Item = RData> {
-        self.index.get(SERVER.0, SERVER.1).into_iter().flat_map(Service::addresses).copied().map(address_data)
+        self.index.get(SERVER.0, SERVER.1).into_iter().flat_map(Service::addresses).copied().map(RData::from)
     }
 
     fn name_server(&self, name: &Name) -> Option<Records> {
@@ -141,9 +141,9 @@ impl Zone<'_> {
         let weight = 100u16.checked_div(first.len() as u16)?;
         let (targets, mut addresses) = (first.into_iter().chain(targets), BTreeSet::new());
         if kind != RecordType::SRV {
-            let asked = |address: &IpAddr| kind == RecordType::ANY || address_data(*address).record_type() == kind;
+            let asked = |address: &IpAddr| kind == RecordType::ANY || RData::from(*address).record_type() == kind;
             let unique = targets.map(|each| each.address).filter(asked).filter(|each| addresses.insert((None, *each)));
-            return Some(records_of_type(name, kind, unique.take(self.records_max).map(address_data)));
+            return Some(records_of_type(name, kind, unique.take(self.records_max).map(RData::from)));
         }
         let (mut found, mut ports) = (Records::default(), BTreeSet::new());
         for Target { endpoint, address, port } in targets {
@@ -154,7 +154,7 @@ impl Zone<'_> {
                 self.qualified_name(&format!("{prefix}{service}.{namespace}.svc"))
             };
             if addresses.len() < self.records_max && addresses.insert((label.clone(), address)) {
-                found.additional.extend(host().map(|host| Record::from_rdata(host, TTL, address_data(address))));
+                found.additional.extend(host().map(|host| Record::from_rdata(host, TTL, RData::from(address))));
             }
             if ports.insert((label.clone(), port)) {
                 let data = host().map(|host| RData::SRV(SRV::new(0, weight, port, host)));
@@ -255,13 +255,6 @@ fn records_of_type(name: &Name, kind: RecordType, data: impl IntoIterator<Item =
 fn with_labels<T>(name: &Name, with: impl FnOnce(&[&str]) -> T) -> T {
     let lower = name.to_lowercase();
     with(&lower.iter().map(|label| std::str::from_utf8(label).unwrap_or("\u{fffd}")).collect::<Vec<_>>())
-}
-
-fn address_data(address: IpAddr) -> RData {
-    match address {
-        IpAddr::V4(v4) => RData::A(A(v4)),
-        IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
-    }
 }
 
 /// `10-244-0-7` or `fd00--7` as an address.

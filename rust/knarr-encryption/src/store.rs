@@ -158,7 +158,7 @@ impl EncryptedStore {
         self.cipher.find_key(id)
     }
 
-    /// The value of [`KEYRING`] that makes a key the current one, and hands it to those who have one of `others`.
+    /// Encodes the [`KEYRING`] record that activates `current`, and hands it to masters that have one of `others`.
     ///
     /// Errors: the system's random generator failed.
     pub fn encode_keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
@@ -175,8 +175,7 @@ impl EncryptedStore {
         Ok(counts)
     }
 
-    /// Up to `limit` Secrets that are not encrypted with the key `id`: for each, the transaction that writes it again
-    /// unless it has changed meanwhile.
+    /// Builds conditional transactions that rewrite up to `limit` Secrets not yet encrypted with the key `id`.
     ///
     /// Errors: a Secret cannot be decrypted.
     pub fn plan_rewrites(&self, id: &str, limit: usize) -> Result<Vec<Txn>, StoreError> {

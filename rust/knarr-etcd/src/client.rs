@@ -1,6 +1,5 @@
-//! Calls to the members of etcd. If one does not respond, the next one is asked.
+//! Sends calls to etcd, and fails over to the next member if one does not respond.
 
-use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tonic::{Code, ConnectError, Request, Status};
 use crate::api::{
     Client, CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
+use crate::error::error_chain;
 
 /// The timeout of a read at one member. A slower member is overloaded or cut off.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -70,7 +70,7 @@ pub fn to_store_error(status: &Status) -> StoreError {
     }
 }
 
-/// Whether the user lacks a role. The maintenance calls of some releases report that without its code.
+/// Whether etcd denied permission. Some releases omit the status code for maintenance calls, so the text counts too.
 pub fn is_permission_denied(status: &Status) -> bool {
     status.code() == Code::PermissionDenied || status.message().ends_with(": permission denied")
 }
@@ -84,12 +84,8 @@ enum FailureKind {
 }
 
 fn classify(status: &Status) -> FailureKind {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<ConnectError>() {
-            return FailureKind::Retryable;
-        }
-        source = error.source();
+    if error_chain(status).any(|error| error.is::<ConnectError>()) {
+        return FailureKind::Retryable;
     }
     let text = status.message();
     match status.code() {
@@ -151,7 +147,7 @@ impl FailoverClient {
     pub async fn read<T, F: Future<Output = Result<T, Status>>>(
         &self,
         limit: Duration,
-        call: impl Fn(Channel) -> F,
+        call: impl Fn(Client) -> F,
     ) -> Result<T, CallError> {
         self.read_with_attempt_timeout(limit, READ_TIMEOUT.min(limit), call).await
     }
@@ -161,13 +157,13 @@ impl FailoverClient {
         &self,
         limit: Duration,
         attempt: Duration,
-        call: impl Fn(Channel) -> F,
+        call: impl Fn(Client) -> F,
     ) -> Result<T, CallError> {
         let end = Instant::now() + limit;
         let mut tried = 0;
         loop {
             let (at, channel) = self.current_member();
-            match timeout(attempt, call(channel)).await {
+            match timeout(attempt, call(Client::new(channel))).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) if matches!(classify(&status), FailureKind::Refused) => {
                     return Err(CallError::Refused(status));
@@ -187,11 +183,11 @@ impl FailoverClient {
     /// Runs a call at most once: it is retried only if it certainly was not executed.
     pub async fn write<T, F: Future<Output = Result<T, Status>>>(
         &self,
-        call: impl Fn(Channel) -> F,
+        call: impl Fn(Client) -> F,
     ) -> Result<T, CallError> {
         for _ in 0..self.members.len() {
             let (at, channel) = self.current_member();
-            let status = match timeout(WRITE_TIMEOUT, call(channel)).await {
+            let status = match timeout(WRITE_TIMEOUT, call(Client::new(channel))).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) => status,
                 Err(_) => {
@@ -212,24 +208,16 @@ impl FailoverClient {
     }
 
     pub async fn range(&self, limit: Duration, request: RangeRequest) -> Result<RangeResponse, CallError> {
-        let call = |channel: Channel| {
-            let request = require_leader(request.clone());
-            async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
-        };
-        self.read(limit, call).await
+        self.read(limit, |client| client.range(require_leader(request.clone()))).await
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, CallError> {
-        let call = |channel: Channel| {
-            let request = require_leader(request.clone());
-            async move { Ok(Client::new(channel).txn(request).await?.into_inner()) }
-        };
-        self.write(call).await
+        self.write(|client| client.txn(require_leader(request.clone()))).await
     }
 
     pub async fn compact(&self, limit: Duration, revision: Revision) -> Result<(), CallError> {
         let request = CompactionRequest { revision: revision.0.cast_signed() };
-        let call = |channel: Channel| async move { Client::new(channel).compact(request).await.map(|_| ()) };
+        let call = |client: Client| client.compact(request);
         match self.read(limit, call).await {
             // Another client has already compacted this revision.
             Err(CallError::Refused(status)) if matches!(to_store_error(&status), StoreError::Compacted { .. }) => {

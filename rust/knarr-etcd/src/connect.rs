@@ -40,9 +40,8 @@ pub struct Options {
     pub history: Duration,
     /// Bytes of superseded versions in memory beyond which history is dropped early.
     pub history_bytes_max: usize,
-    /// Called if the state in memory cannot be continued: etcd was restored from an older backup, or was compacted
-    /// while this master could not reach it. The store is closed then. By default the process ends, to be started
-    /// again.
+    /// Called after the store has closed because it cannot follow etcd, which was restored from a backup or compacted
+    /// during an outage. The default aborts the process, so that it restarts.
     pub on_state_lost: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -75,7 +74,7 @@ impl Options {
         }
     }
 
-    /// One connection for each member, which is opened when it is used.
+    /// Creates a lazily connected channel for each member.
     pub(crate) fn channels(&self) -> Result<Vec<(String, Channel)>, ConnectError> {
         let tls = self.tls.as_ref().map(Connector::load).transpose()?;
         let open = |address: &String| {

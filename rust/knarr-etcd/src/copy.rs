@@ -11,8 +11,7 @@ use knarr_base::Revision;
 use knarr_store::{KeySpace, Record, Store, StoreError};
 use tokio::task::JoinSet;
 
-use crate::api::request_op::Request;
-use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::api::{RangeRequest, RequestOp, TxnRequest};
 use crate::client::{CallError, FailoverClient, revision_of, to_record};
 use crate::connect::Options;
 use crate::error::ConnectError;
@@ -47,7 +46,6 @@ pub enum CopyError {
     /// Nothing was written.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The prefix is in use.
     #[error("{prefix} in etcd already holds data")]
     Taken { prefix: String },
     /// The source cannot be read, or etcd refuses a write.
@@ -56,7 +54,6 @@ pub enum CopyError {
     /// Others write to this etcd, so the revisions cannot be kept.
     #[error("somebody else writes to this etcd during the copy")]
     Busy,
-    /// A record in etcd differs from the source.
     #[error("the copy of {key} differs from the original")]
     Differs { key: String },
 }
@@ -89,25 +86,24 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
 
 fn put(key: &Bytes, value: &Bytes) -> RequestOp {
     // Leases are not copied: the server does not use them for objects.
-    let put = PutRequest { key: key.clone(), value: value.clone(), lease: 0 };
-    RequestOp { request: Some(Request::RequestPut(put)) }
+    RequestOp::put(key.clone(), value.clone(), 0)
 }
 
 struct CopyTarget {
-    calls: std::sync::Arc<FailoverClient>,
+    client: std::sync::Arc<FailoverClient>,
     /// The key that fills gaps.
     filler: Bytes,
     at: Revision,
 }
 
 impl CopyTarget {
-    /// Writes in one transaction, which creates the next revision.
-    async fn put(&mut self, success: Vec<RequestOp>) -> Result<(), CopyError> {
-        let answer = self.calls.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+    /// Writes in one transaction, which creates a revision. Returns false if another client wrote since our last write.
+    async fn put(&mut self, success: Vec<RequestOp>) -> Result<bool, CopyError> {
+        let answer = self.client.txn(TxnRequest::unconditional(success)).await?;
         let revision = revision_of(answer.header.as_ref());
         let next = revision == self.at.next();
         self.at = revision;
-        if next { Ok(()) } else { Err(CopyError::Busy) }
+        Ok(next)
     }
 
     /// Writes the filler key until etcd reaches revision `end`.
@@ -115,8 +111,8 @@ impl CopyTarget {
         while self.at < end {
             let mut running = JoinSet::new();
             for _ in 0..FILL_CONCURRENCY.min(end.0 - self.at.0) {
-                let (calls, success) = (self.calls.clone(), vec![put(&self.filler, &Bytes::new())]);
-                running.spawn(async move { calls.txn(TxnRequest { success, ..TxnRequest::default() }).await });
+                let (client, success) = (self.client.clone(), vec![put(&self.filler, &Bytes::new())]);
+                running.spawn(async move { client.txn(TxnRequest::unconditional(success)).await });
             }
             while let Some(done) = running.join_next().await {
                 let answer = done.map_err(|_| StoreError::Closed)??;
@@ -153,25 +149,27 @@ pub fn first_difference(one: &dyn Store, other: &dyn Store) -> Result<Option<Str
 }
 
 async fn write_records(records: Records, newest: Revision, options: &Options) -> Result<CopyReport, CopyError> {
-    let (calls, layout) = (std::sync::Arc::new(FailoverClient::new(options.channels()?)), Layout::new(&options.prefix));
-    if check_prefix(&calls, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
+    let client = std::sync::Arc::new(FailoverClient::new(options.channels()?));
+    let layout = Layout::new(&options.prefix);
+    if check_prefix(&client, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
         return Err(CopyError::Taken { prefix: options.prefix.clone() });
     }
-    let current = RangeRequest { key: layout.cluster_key(), count_only: true, ..RangeRequest::default() };
-    let answer = calls.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| to_connect_error(&calls, failure))?;
+    let current = RangeRequest::count(layout.cluster_key());
+    let answer = client.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| to_connect_error(&client, failure))?;
     let at = revision_of(answer.header.as_ref());
-    let mut target = CopyTarget { calls: calls.clone(), filler: layout.filler_key(), at };
+    let mut target = CopyTarget { client: client.clone(), filler: layout.filler_key(), at };
     let first = records.first().map_or(newest, |(_, record)| record.mod_revision);
     let reachable = newest.0.saturating_sub(at.0) <= GAP_MAX;
     let (kept, newest) = (reachable && at < first, if reachable { newest } else { at });
     // This marker keeps every cluster from using the prefix until the copy is complete.
-    let unfinished = (layout.cluster_key(), encode_marker("an unfinished copy", 0));
-    let mut begin = Some(put(&unfinished.0, &unfinished.1));
+    let mut begin = Some(put(&layout.cluster_key(), &encode_marker("an unfinished copy", 0)));
     if kept {
         for group in records.chunk_by(|(_, one), (_, next)| one.mod_revision == next.mod_revision) {
             target.advance_to_revision(Revision(group[0].1.mod_revision.0 - 1)).await?;
             let puts = group.iter().map(|(key, record)| put(key, &record.value));
-            target.put(begin.take().into_iter().chain(puts).collect()).await?;
+            if !target.put(begin.take().into_iter().chain(puts).collect()).await? {
+                return Err(CopyError::Busy);
+            }
         }
     } else {
         target.advance_to_revision(newest).await?;
@@ -179,33 +177,26 @@ async fn write_records(records: Records, newest: Revision, options: &Options) ->
         let mut bytes = 0;
         for (key, record) in &records {
             if batch.len() == OPS_MAX || bytes > BATCH_BYTES {
-                match target.put(std::mem::take(&mut batch)).await {
-                    Ok(()) | Err(CopyError::Busy) => bytes = 0,
-                    Err(error) => return Err(error),
-                }
+                target.put(std::mem::take(&mut batch)).await?;
+                bytes = 0;
             }
             bytes += key.len() + record.value.len();
             batch.push(put(key, &record.value));
         }
-        match target.put(batch).await {
-            Ok(()) | Err(CopyError::Busy) => {}
-            Err(error) => return Err(error),
-        }
+        target.put(batch).await?;
     }
     target.advance_to_revision(newest).await?;
-    verify_copy(&calls, &layout, &records, kept).await?;
-    let finish = TxnRequest {
-        success: vec![put(&layout.cluster_key(), &encode_marker(&options.cluster, options.level))],
-        ..TxnRequest::default()
-    };
-    let revision = revision_of(calls.txn(finish).await?.header.as_ref());
+    verify_copy(&client, &layout, &records, kept).await?;
+    let marker = encode_marker(&options.cluster, options.level);
+    let finish = TxnRequest::unconditional(vec![put(&layout.cluster_key(), &marker)]);
+    let revision = revision_of(client.txn(finish).await?.header.as_ref());
     // Compact, so that watches from before the copy cannot resume: deletions were not copied.
-    calls.compact(RESPONSE_TIMEOUT, revision).await?;
+    client.compact(RESPONSE_TIMEOUT, revision).await?;
     Ok(CopyReport { records: records.len() as u64, revision, kept })
 }
 
 /// Reads the copy back and compares it with the source.
-async fn verify_copy(calls: &FailoverClient, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
+async fn verify_copy(client: &FailoverClient, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
     let mut expected: Vec<_> = records.iter().collect();
     expected.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut expected = expected.into_iter();
@@ -213,7 +204,7 @@ async fn verify_copy(calls: &FailoverClient, layout: &Layout, records: &Records,
     let mut pages = Pager::new();
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), ..RangeRequest::default() };
-        let answer = pages.read(calls, request).await?;
+        let answer = pages.read(client, request).await?;
         key = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
         for kv in answer.kvs {
             if !matches!(layout.classify(&kv.key), KeyKind::Record(..)) {

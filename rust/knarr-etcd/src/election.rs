@@ -18,13 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use knarr_store::StoreError;
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 
-use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::request_op::Request;
-use crate::api::{
-    Client, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-};
+use crate::api::{Client, LeaseGrantRequest, LeaseRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::client::{CallError, revision_of};
 use crate::group::Group;
 use crate::preflight::encode_marker;
@@ -35,10 +30,6 @@ const TTL_SECONDS: i64 = 3;
 const TTL: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs());
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn put_op(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
-    RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, lease })) }
-}
 
 impl Shared {
     /// Registers this master. If it was killed and is starting again, its previous lease is ended first, so that it can
@@ -51,11 +42,10 @@ impl Shared {
             self.revoke_master_lease(before.lease).await;
         }
         let request = LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
-        let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
-        let lease = self.client.write(call).await?.into_inner().id;
+        let call = |client: Client| client.lease_grant(request);
+        let lease = self.client.write(call).await?.id;
         let value = encode_marker(&self.options.address, self.options.level);
-        let request = TxnRequest { success: vec![put_op(key, value, lease)], ..TxnRequest::default() };
-        self.client.txn(request).await?;
+        self.client.txn(TxnRequest::unconditional(vec![RequestOp::put(key, value, lease)])).await?;
         self.update_group(|group| {
             group.lease = lease;
             group.serves = true;
@@ -70,12 +60,12 @@ impl Shared {
     }
 
     async fn revoke_master_lease(&self, id: i64) {
-        let request = LeaseRevokeRequest { id };
-        let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
-        let _ = self.client.write(call).await; // otherwise it ends by itself
+        let request = LeaseRequest { id };
+        let call = |client: Client| client.lease_revoke(request);
+        let _ = self.client.write(call).await; // after a failure, the lease expires
     }
 
-    /// Ends this master's lease.
+    /// Gives up this master's registration and leadership by revoking its lease.
     pub async fn resign(&self) {
         let lease = {
             let mut group = self.group.lock();
@@ -135,15 +125,8 @@ impl Shared {
             return;
         }
         let key = self.layout.leader_key();
-        let absent = Compare {
-            target: CompareTarget::Create.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::CreateRevision(0)),
-            ..Compare::default()
-        };
         let name = Bytes::copy_from_slice(self.options.name.as_bytes());
-        let request =
-            TxnRequest { compare: vec![absent], success: vec![put_op(key, name, lease)], failure: Vec::new() };
+        let request = TxnRequest::if_created_at(key.clone(), 0, RequestOp::put(key, name, lease));
         tracing::debug!("election started");
         // The watch reports who has won.
         if let Ok(answer) = self.client.txn(request).await {

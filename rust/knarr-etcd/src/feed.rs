@@ -1,6 +1,7 @@
 //! Keeps the state in memory equal to etcd's: reads everything under the prefix once, then follows a watch.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,10 +12,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::api::event::EventType;
-use crate::api::watch_request::RequestUnion;
 use crate::api::{
-    Client, Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    Client, Event, EventType, KeyValue, RangeRequest, RangeResponse, RequestUnion, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
 use crate::client::{CallError, FailoverClient, require_leader, revision_of, to_record};
@@ -38,14 +37,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout doubles up to this limit, because one message with 1,000 revisions takes long on a slow link.
 const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 
-/// Why a watch has ended.
-enum WatchEnd {
-    /// The watch can be reopened at the next revision.
-    Resumable,
-    /// Changes are missing, for this reason.
-    Lost(String),
-}
-
 type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 /// Starts a watch from revision `from` on.
@@ -63,7 +54,7 @@ async fn watch(
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let _ = requests.send(create).await; // the receiver is below
-    let mut client = Client::new(calls.current_member().1);
+    let client = Client::new(calls.current_member().1);
     let stream = client.watch(require_leader(ReceiverStream::new(outgoing))).await?.into_inner();
     Ok((requests, stream))
 }
@@ -87,10 +78,10 @@ impl Shared {
 
     /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
     pub async fn load(&self) -> Result<Revision, CallError> {
-        let marker = RangeRequest { key: self.layout.cluster_key(), count_only: true, ..RangeRequest::default() };
+        let marker = RangeRequest::count(self.layout.cluster_key());
         let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
-        self.set_etcd_id(answer.header.as_ref().map_or(0, |header| header.cluster_id));
+        self.etcd_id.store(answer.header.map_or(0, |header| header.cluster_id), Ordering::Relaxed);
         let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
         let oldest = compacted.map_err(|_| CallError::Unanswered)?.map_err(CallError::Refused)?;
         let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
@@ -131,7 +122,7 @@ impl Shared {
         for kv in kvs {
             match self.layout.classify(&kv.key) {
                 KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, to_record(kv))),
-                place => self.record_change(place, Some(to_record(kv))),
+                kind => self.record_change(kind, Some(to_record(kv))),
             }
         }
         for (space, records) in KeySpace::ALL.into_iter().zip(spaces) {
@@ -141,9 +132,9 @@ impl Shared {
 
     /// Follows etcd until the store is closed, or until it cannot be followed.
     pub async fn run_feed(self: Arc<Self>) {
-        let mut stuck = STALL_TIMEOUT;
+        let mut stall_timeout = STALL_TIMEOUT;
         while self.is_open() {
-            if let WatchEnd::Lost(why) = self.follow_watch(&mut stuck).await {
+            if let Err(why) = self.follow_watch(&mut stall_timeout).await {
                 self.close_with_error(&why);
                 return;
             }
@@ -151,27 +142,26 @@ impl Shared {
         }
     }
 
-    async fn follow_watch(&self, stuck: &mut Duration) -> WatchEnd {
-        if let Err(why) = self.check_not_rolled_back().await {
-            return WatchEnd::Lost(why);
-        }
+    /// Follows one watch until it must be reopened. Fails with the reason if changes are missing.
+    async fn follow_watch(&self, stall_timeout: &mut Duration) -> Result<(), String> {
+        self.check_not_rolled_back().await?;
         let member = self.client.current_member().0;
         let opened =
             timeout(STALL_TIMEOUT, watch(&self.client, self.layout.full_range(), self.progress.applied().next())).await;
         let Ok(Ok((requests, mut stream))) = opened else {
             self.client.fail_over(member);
-            return WatchEnd::Resumable;
+            return Ok(());
         };
         // While an awaited revision is missing: the start of the wait, and the time of the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
-        let mut gate = RevisionQueue::default();
+        let mut queue = RevisionQueue::default();
         loop {
-            if self.progress.is_behind(gate.newest_revision()) {
+            if self.progress.is_behind(queue.newest_revision()) {
                 let now = Instant::now();
                 behind = behind.or(Some((now, now + PROGRESS_REQUEST_DELAY)));
             } else {
                 behind = None;
-                *stuck = STALL_TIMEOUT;
+                *stall_timeout = STALL_TIMEOUT;
             }
             let ask_at = behind.map(|(_, ask_at)| ask_at);
             let message = tokio::select! {
@@ -180,34 +170,30 @@ impl Shared {
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
                     // If other calls have failed over, this member does not respond.
-                    if since.elapsed() > *stuck || self.client.current_member().0 != member {
-                        *stuck = (*stuck * 2).min(STALL_TIMEOUT_MAX);
+                    if since.elapsed() > *stall_timeout || self.client.current_member().0 != member {
+                        *stall_timeout = (*stall_timeout * 2).min(STALL_TIMEOUT_MAX);
                         self.client.fail_over(member);
-                        return WatchEnd::Resumable;
+                        return Ok(());
                     }
-                    let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                    let progress = RequestUnion::ProgressRequest(());
                     let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
                     behind = Some((since, Instant::now() + PROGRESS_REQUEST_INTERVAL));
                     continue;
                 }
             };
             match message {
-                Ok(Some(message)) if message.canceled => {
-                    if message.compact_revision > 0 {
-                        return WatchEnd::Lost("etcd was compacted while this master could not reach it".into());
-                    }
-                    self.client.fail_over(member);
-                    return WatchEnd::Resumable;
+                Ok(Some(message)) if message.canceled && message.compact_revision > 0 => {
+                    return Err("etcd was compacted while this master could not reach it".into());
                 }
-                Ok(Some(message)) => {
-                    self.queue_revisions(message, &mut gate);
-                    while let Some((revision, events)) = gate.pop_ready(self.has_foreign_read_lease()) {
+                Ok(Some(message)) if !message.canceled => {
+                    self.queue_revisions(message, &mut queue);
+                    while let Some((revision, events)) = queue.pop_ready(self.has_foreign_read_lease()) {
                         self.apply(revision, events);
                     }
                 }
-                Ok(None) | Err(_) => {
+                _ => {
                     self.client.fail_over(member);
-                    return WatchEnd::Resumable;
+                    return Ok(());
                 }
             }
         }
@@ -215,7 +201,8 @@ impl Shared {
 
     /// Checks that etcd still has the history that was applied here. A restore from a backup can lose it.
     async fn check_not_rolled_back(&self) -> Result<(), String> {
-        let (last, applied) = (self.last_change(), self.progress.applied());
+        let last = self.last_put.lock().clone();
+        let applied = self.progress.applied();
         let key = last.as_ref().map_or_else(|| self.layout.cluster_key(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         // If nobody responds, there is nothing to compare yet.
@@ -224,7 +211,7 @@ impl Shared {
         if revision_of(answer.header.as_ref()) < applied {
             return Err(restored());
         }
-        if answer.header.is_some_and(|header| header.cluster_id != self.etcd_id()) {
+        if answer.header.is_some_and(|header| header.cluster_id != self.etcd_id.load(Ordering::Relaxed)) {
             return Err("another etcd cluster responds at the same address".to_owned());
         }
         let Some((_, revision)) = last else { return Ok(()) };
@@ -240,11 +227,11 @@ impl Shared {
     }
 
     /// Splits a message of the watch into revisions, and queues them. etcd sends whole revisions, in order.
-    fn queue_revisions(&self, message: WatchResponse, gate: &mut RevisionQueue<Vec<Event>>) {
+    fn queue_revisions(&self, message: WatchResponse, queue: &mut RevisionQueue<Vec<Event>>) {
         if message.events.is_empty() {
             // The watch's first response has the current revision, although the events up to it are still to come.
             if !message.created {
-                gate.push(revision_of(message.header.as_ref()), Vec::new(), false);
+                queue.push(revision_of(message.header.as_ref()), Vec::new(), false);
             }
             return;
         }
@@ -261,7 +248,7 @@ impl Shared {
                 changed.push(next);
             }
             let deleted = changed.iter().any(deletes);
-            gate.push(Revision(revision.cast_unsigned()), changed, deleted);
+            queue.push(Revision(revision.cast_unsigned()), changed, deleted);
         }
     }
 
@@ -273,14 +260,14 @@ impl Shared {
         for event in events {
             let deleted = event.r#type() == EventType::Delete;
             let Some(kv) = event.kv else { continue };
-            let place = self.layout.classify(&kv.key);
+            let kind = self.layout.classify(&kv.key);
             if !deleted {
-                self.set_last_change(&kv.key, revision);
+                *self.last_put.lock() = Some((Bytes::copy_from_slice(&kv.key), revision));
             }
             let record = (!deleted).then(|| to_record(kv));
-            match place {
+            match kind {
                 KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, record)),
-                place => self.record_change(place, record),
+                kind => self.record_change(kind, record),
             }
         }
         for (space, changed) in KeySpace::ALL.into_iter().zip(spaces) {

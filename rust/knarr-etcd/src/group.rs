@@ -26,7 +26,7 @@ pub struct Group {
     pub level: u32,
     /// This master's lease, 0 if it has none.
     pub lease: i64,
-    /// This master stops, and must not register again.
+    /// Whether this master is shutting down, so that it must not register again.
     pub is_stopping: bool,
     pub read_lease: ReadLease,
     /// Whether etcd responds.
@@ -36,7 +36,7 @@ pub struct Group {
 /// The state of the key `sole`, whose owner may read from memory.
 #[derive(Debug, Default)]
 pub struct ReadLease {
-    /// The lease of its owner, and the revision in which it was created.
+    /// The owner's lease id, and the key's creation revision.
     pub owner: Option<(i64, Revision)>,
     /// The creation revision of the key that this master has begun to delete.
     released: Revision,
@@ -98,7 +98,7 @@ impl Group {
         self.read_lease.owner.is_some_and(|(lease, _)| lease != self.lease)
     }
 
-    /// The write of the key `sole` that is due. If it is a deletion, this master stops reading from memory.
+    /// Decides whether to create or delete the key `sole`. A deletion stops reads from memory at once.
     pub fn next_read_lease_step(&mut self, name: &str) -> Option<ReadLeaseStep> {
         let alone = self.is_alone(name);
         match self.read_lease.owner {

@@ -28,7 +28,7 @@ pub struct Layout {
 pub enum KeyKind {
     Record(KeySpace, Bytes),
     Leader,
-    Sole,
+    ReadLease,
     Master(String),
     Cluster,
     /// A key that this master ignores.
@@ -63,8 +63,8 @@ impl Layout {
         Self { prefix: prefix.to_owned() }
     }
 
-    fn join(&self, place: &str, key: &[u8]) -> Bytes {
-        [self.prefix.as_bytes(), place.as_bytes(), key].concat().into()
+    fn join(&self, directory: &str, key: &[u8]) -> Bytes {
+        [self.prefix.as_bytes(), directory.as_bytes(), key].concat().into()
     }
 
     /// The key range of everything under the prefix.
@@ -133,7 +133,7 @@ impl Layout {
         }
         match rest {
             b"/leader" => KeyKind::Leader,
-            b"/sole" => KeyKind::Sole,
+            b"/sole" => KeyKind::ReadLease,
             b"/cluster" => KeyKind::Cluster,
             _ => match rest.strip_prefix(b"/masters/").map(std::str::from_utf8) {
                 Some(Ok(name)) => KeyKind::Master(name.to_owned()),
@@ -155,7 +155,7 @@ mod tests {
             assert_eq!(layout.classify(&layout.key(space, &key)), KeyKind::Record(space, key));
         }
         assert_eq!(layout.classify(&layout.leader_key()), KeyKind::Leader);
-        assert_eq!(layout.classify(&layout.read_lease_key()), KeyKind::Sole);
+        assert_eq!(layout.classify(&layout.read_lease_key()), KeyKind::ReadLease);
         assert_eq!(layout.classify(&layout.cluster_key()), KeyKind::Cluster);
         assert_eq!(layout.classify(&layout.master_key("a")), KeyKind::Master("a".into()));
         assert_eq!(layout.classify(b"/registry/pods/default/a"), KeyKind::Other);

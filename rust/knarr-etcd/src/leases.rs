@@ -5,12 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use knarr_base::limits::LEASE_SECONDS_MAX;
 use knarr_store::{KeySpace, Lease, StoreError};
-use tonic::transport::Channel;
 
-use crate::api::{
-    Client, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest,
-};
+use crate::api::{Client, LeaseGrantRequest, LeaseRequest, LeaseResponse, LeaseTimeToLiveRequest};
 use crate::client::{CallError, revision_of};
 use crate::layout::KeyKind;
 use crate::shared::Shared;
@@ -37,42 +33,33 @@ impl Shared {
             return Err(StoreError::LeaseExists { lease }); // etcd would choose a number
         }
         let request = LeaseGrantRequest { ttl: seconds, id };
-        let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
+        let call = |client: Client| client.lease_grant(request);
         self.client.write(call).await.map(|_| ()).map_err(|failure| lease_error(lease, failure))
     }
 
     pub async fn lease_revoke(&self, lease: u64) -> Result<(), StoreError> {
-        let request = LeaseRevokeRequest { id: lease.cast_signed() };
-        let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
+        let request = LeaseRequest { id: lease.cast_signed() };
+        let call = |client: Client| client.lease_revoke(request);
         let answer = self.client.write(call).await.map_err(|failure| lease_error(lease, failure))?;
-        let revision = revision_of(answer.get_ref().header.as_ref());
+        let revision = revision_of(answer.header.as_ref());
         self.request_progress(revision);
         if self.progress.wait_for(revision).await { Ok(()) } else { Err(StoreError::Closed) }
     }
 
-    pub async fn lease_keep_alive(&self, lease: u64) -> Result<i64, StoreError> {
-        self.keep_alive(lease).await.map(|answer| answer.ttl)
-    }
-
-    pub async fn keep_alive(&self, lease: u64) -> Result<LeaseKeepAliveResponse, StoreError> {
-        let request = LeaseKeepAliveRequest { id: lease.cast_signed() };
-        let call = |channel: Channel| async move {
-            let once = tokio_stream::once(request);
-            Client::new(channel).lease_keep_alive(once).await?.into_inner().message().await
+    pub async fn keep_alive(&self, lease: u64) -> Result<LeaseResponse, StoreError> {
+        let request = LeaseRequest { id: lease.cast_signed() };
+        let call = |client: Client| async move {
+            client.lease_keep_alive(tokio_stream::once(request)).await?.into_inner().message().await
         };
         let answer = self.client.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?;
-        match answer {
-            Some(answer) if answer.ttl > 0 => Ok(answer),
-            _ => Err(StoreError::LeaseNotFound { lease }),
-        }
+        answer.filter(|answer| answer.ttl > 0).ok_or(StoreError::LeaseNotFound { lease })
     }
 
     /// A lease with its keys, and its remaining seconds.
     pub async fn lease(&self, lease: u64) -> Result<(Lease, u64), StoreError> {
         let request = LeaseTimeToLiveRequest { id: lease.cast_signed(), keys: true };
-        let call = |channel: Channel| async move { Client::new(channel).lease_time_to_live(request).await };
-        let answer =
-            self.client.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?.into_inner();
+        let call = |client: Client| client.lease_time_to_live(request);
+        let answer = self.client.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?;
         if answer.ttl < 0 {
             return Err(StoreError::LeaseNotFound { lease });
         }

@@ -10,9 +10,7 @@ use knarr_store::{KeySpace, StoreError};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::request_op::Request;
-use crate::api::{Compare, PutRequest, RequestOp, TxnRequest};
+use crate::api::{RequestOp, TxnRequest};
 use crate::client::CallError;
 use crate::preflight::encode_marker;
 use crate::shared::Shared;
@@ -130,15 +128,7 @@ impl Shared {
         if supported <= level {
             return;
         }
-        let leads = Compare {
-            target: CompareTarget::Create.into(),
-            key: self.layout.leader_key(),
-            target_union: Some(TargetUnion::CreateRevision(term.cast_signed())),
-            ..Compare::default()
-        };
-        let value = encode_marker(&self.options.cluster, supported);
-        let put = PutRequest { key: self.layout.cluster_key(), value, lease: 0 };
-        let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
-        let _ = self.client.txn(TxnRequest { compare: vec![leads], success, failure: Vec::new() }).await;
+        let put = RequestOp::put(self.layout.cluster_key(), encode_marker(&self.options.cluster, supported), 0);
+        let _ = self.client.txn(TxnRequest::if_created_at(self.layout.leader_key(), term, put)).await;
     }
 }

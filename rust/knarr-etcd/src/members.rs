@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::api::{Client, StatusRequest};
+use crate::api::Client;
 use crate::client::{FailoverClient, is_permission_denied, require_leader};
 
 /// The timeout of a status request. A slower member is reported as not responding.
@@ -29,8 +29,8 @@ pub struct Member {
 }
 
 /// Fetches the status of all members concurrently.
-pub async fn list(calls: &FailoverClient) -> Vec<Member> {
-    let asked: Vec<_> = calls
+pub async fn fetch_all(client: &FailoverClient) -> Vec<Member> {
+    let asked: Vec<_> = client
         .members()
         .iter()
         .map(|(address, channel)| tokio::spawn(fetch_status(address.clone(), channel.clone())))
@@ -43,10 +43,8 @@ pub async fn list(calls: &FailoverClient) -> Vec<Member> {
 }
 
 async fn fetch_status(address: String, channel: Channel) -> Member {
-    let mut client = Client::new(channel);
-    match timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await {
+    match timeout(RESPONSE_TIMEOUT, Client::new(channel.clone()).status(())).await {
         Ok(Ok(status)) => {
-            let status = status.into_inner();
             let own = status.header.map_or(0, |header| header.member_id);
             let problem = if status.leader == 0 { "it has no leader".to_owned() } else { status.errors.join("; ") };
             Member {
@@ -60,7 +58,7 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
         }
         Ok(Err(status)) if is_permission_denied(&status) => {
             // Ask again with `require_leader`: etcd checks for a leader before it checks permissions.
-            let again = timeout(RESPONSE_TIMEOUT, client.status(require_leader(StatusRequest {}))).await;
+            let again = timeout(RESPONSE_TIMEOUT, Client::new(channel).status(require_leader(()))).await;
             let healthy = matches!(again, Ok(Err(status)) if is_permission_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();
             Member { address, healthy, problem, ..Member::default() }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use crate::api::{Client, RangeRequest, RangeResponse};
 use crate::client::{CallError, FailoverClient, require_leader};
@@ -28,14 +27,11 @@ impl Pager {
     }
 
     /// Reads the first keys of a range. Errors: etcd rejects the request, or not even one key arrives in time.
-    pub async fn read(&mut self, calls: &FailoverClient, range: RangeRequest) -> Result<RangeResponse, CallError> {
+    pub async fn read(&mut self, client: &FailoverClient, range: RangeRequest) -> Result<RangeResponse, CallError> {
         loop {
             let (started, limit) = (Instant::now(), self.keys);
-            let call = |channel: Channel| {
-                let request = require_leader(RangeRequest { limit, ..range.clone() });
-                async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
-            };
-            match calls.read_with_attempt_timeout(self.timeout, self.timeout, call).await {
+            let call = |member: Client| member.range(require_leader(RangeRequest { limit, ..range.clone() }));
+            match client.read_with_attempt_timeout(self.timeout, self.timeout, call).await {
                 Ok(page) => {
                     self.grow_if_fast(started.elapsed());
                     return Ok(page);

@@ -7,12 +7,10 @@ use rustls::{CertificateError, Error as TlsError};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::request_op::Request;
-use crate::api::{Client, Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
+use crate::api::{Client, RangeRequest, RequestOp, TxnRequest};
 use crate::client::{CallError, FailoverClient, is_permission_denied};
 use crate::connect::Options;
-use crate::error::{ConnectError, root_cause};
+use crate::error::{ConnectError, error_chain, root_cause};
 use crate::layout::Layout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -21,7 +19,7 @@ const VERSION_MIN: (u32, u32, u32) = (3, 5, 13);
 /// Directories by which the data of a Kubernetes cluster is recognized.
 const KUBERNETES_DIRECTORIES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];
 
-/// The marker of a cluster: its id and feature level.
+/// Encodes a cluster's id or a master's address, followed by a feature level.
 pub fn encode_marker(cluster: &str, level: u32) -> Bytes {
     format!("{cluster} {level}").into()
 }
@@ -59,46 +57,34 @@ fn status_to_error(address: &str, status: &Status) -> ConnectError {
 
 /// The TLS error in a chain. It is often inside an I/O error, which does not name it as its source.
 fn find_tls_error(status: &Status) -> Option<&TlsError> {
-    let mut next: Option<&(dyn std::error::Error + 'static)> = Some(status);
-    while let Some(error) = next {
+    error_chain(status).find_map(|error| {
         let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        if let Some(found) = inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref()) {
-            return Some(found);
-        }
-        next = error.source();
-    }
-    None
+        inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref())
+    })
 }
 
 /// Checks that at least one member responds, and that no responding member is too old. If none responds, it returns the
 /// first member's error.
-async fn check_members(calls: &FailoverClient) -> Result<(), ConnectError> {
+async fn check_members(client: &FailoverClient) -> Result<(), ConnectError> {
     let mut first = None;
     let mut answered = false;
-    for (at, (address, channel)) in calls.members().iter().enumerate() {
-        let mut client = Client::new(channel.clone());
-        let status = match timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await {
-            Ok(Ok(status)) => status.into_inner(),
-            // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new
-            // enough.
-            Ok(Err(status)) if is_permission_denied(&status) => {
-                answered = true;
-                continue;
+    for (at, (address, channel)) in client.members().iter().enumerate() {
+        match timeout(RESPONSE_TIMEOUT, Client::new(channel.clone()).status(())).await {
+            Ok(Ok(status)) if parse_version(&status.version) < VERSION_MIN => {
+                return Err(ConnectError::TooOld { address: address.clone(), version: status.version });
             }
+            Ok(Ok(_)) => answered = true,
+            // A denial proves that the version is new enough: this call needs `root` only since 3.5.28 (etcd #21663).
+            Ok(Err(status)) if is_permission_denied(&status) => answered = true,
             failed => {
                 let error = match failed {
                     Ok(Err(status)) => status_to_error(address, &status),
                     _ => ConnectError::Unreachable { address: address.clone(), why: "it does not respond".into() },
                 };
                 first.get_or_insert(error);
-                calls.fail_over(at);
-                continue;
+                client.fail_over(at);
             }
-        };
-        if parse_version(&status.version) < VERSION_MIN {
-            return Err(ConnectError::TooOld { address: address.clone(), version: status.version });
         }
-        answered = true;
     }
     match first {
         Some(error) if !answered => Err(error),
@@ -108,13 +94,13 @@ async fn check_members(calls: &FailoverClient) -> Result<(), ConnectError> {
 
 /// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` is one that does not exist
 /// yet. Returns whether the prefix is already this cluster's.
-pub async fn check_prefix(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
-    check_members(calls).await?;
+pub async fn check_prefix(client: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
+    check_members(client).await?;
     let prefix = || options.prefix.clone();
     let read = async |key: Bytes, range_end: Bytes| {
         let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
         let answer =
-            calls.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| to_connect_error(calls, failure))?;
+            client.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| to_connect_error(client, failure))?;
         Ok::<_, ConnectError>(answer.kvs.into_iter().next())
     };
     if let Some(found) = read(layout.cluster_key(), Bytes::new()).await? {
@@ -143,35 +129,24 @@ pub async fn check_prefix(calls: &FailoverClient, layout: &Layout, options: &Opt
 }
 
 /// Marks the prefix as this cluster's.
-pub async fn claim_prefix(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
+pub async fn claim_prefix(client: &FailoverClient, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
     let key = layout.cluster_key();
-    let absent = Compare {
-        target: CompareTarget::Create.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::CreateRevision(0)),
-        ..Compare::default()
-    };
-    let put = PutRequest { key, value: encode_marker(&options.cluster, options.level), lease: 0 };
-    let request = TxnRequest {
-        compare: vec![absent],
-        success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
-        failure: Vec::new(),
-    };
-    match calls.txn(request).await {
+    let put = RequestOp::put(key.clone(), encode_marker(&options.cluster, options.level), 0);
+    match client.txn(TxnRequest::if_created_at(key, 0, put)).await {
         // Read the marker back: another cluster may have won the race, or the outcome is unknown.
         Ok(_) | Err(CallError::Unknown) => {
-            if check_prefix(calls, layout, options).await? {
+            if check_prefix(client, layout, options).await? {
                 return Ok(());
             }
-            Err(to_connect_error(calls, CallError::Unknown))
+            Err(to_connect_error(client, CallError::Unknown))
         }
-        Err(failure) => Err(to_connect_error(calls, failure)),
+        Err(failure) => Err(to_connect_error(client, failure)),
     }
 }
 
-/// The error for the user after a call has failed.
-pub fn to_connect_error(calls: &FailoverClient, failure: CallError) -> ConnectError {
-    let address = calls.members()[calls.current_member().0].0.clone();
+/// Converts a failed call to an error for the user.
+pub fn to_connect_error(client: &FailoverClient, failure: CallError) -> ConnectError {
+    let address = client.members()[client.current_member().0].0.clone();
     match failure {
         CallError::Refused(status) => ConnectError::Refused { address, why: status.message().to_owned() },
         _ => ConnectError::Unreachable { address, why: "it has no leader, or is overloaded".into() },

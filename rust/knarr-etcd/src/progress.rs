@@ -40,7 +40,7 @@ impl Progress {
         }
     }
 
-    /// Waits for `revision`. False: the store was closed before.
+    /// Waits until `revision` is applied. Returns false if the store closes first.
     pub async fn wait_for(&self, revision: Revision) -> bool {
         let answer = {
             let mut state = self.state.lock();

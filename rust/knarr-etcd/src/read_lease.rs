@@ -23,9 +23,7 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::StoreError;
 
-use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::request_op::Request;
-use crate::api::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use crate::api::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use crate::client::revision_of;
 use crate::group::ReadLeaseStep;
 use crate::shared::Shared;
@@ -33,13 +31,12 @@ use crate::shared::Shared;
 #[cfg(test)]
 mod simulation;
 
-/// How long a lease of three seconds is trusted after its renewal was sent. The remaining second allows for clock
-/// drift.
+/// How long the 3 s lease is trusted after a renewal was sent. The last second allows for clock drift.
 const LEASE_VALIDITY: Duration = Duration::from_secs(2);
 /// How long etcd may need to confirm a renewal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Revisions that etcd has reported, in order, until they may be applied.
+/// Holds the revisions from etcd's watch, in order, until they may be applied.
 pub struct RevisionQueue<T> {
     waiting: VecDeque<(Revision, T, bool)>,
     /// How many queued revisions delete the key `sole`.
@@ -59,9 +56,9 @@ impl<T> RevisionQueue<T> {
         self.waiting.push_back((revision, changes, deletes));
     }
 
-    /// Pops the next revision to apply. If `barred` (another master owns `sole`), waits for a queued deletion.
-    pub fn pop_ready(&mut self, barred: bool) -> Option<(Revision, T)> {
-        if barred && self.deletions == 0 {
+    /// Pops the next revision to apply. If `is_blocked` (another master owns `sole`), waits for a queued deletion.
+    pub fn pop_ready(&mut self, is_blocked: bool) -> Option<(Revision, T)> {
+        if is_blocked && self.deletions == 0 {
             return None;
         }
         let (revision, changes, deletes) = self.waiting.pop_front()?;
@@ -88,22 +85,12 @@ impl Shared {
         let (created, request) = match step {
             ReadLeaseStep::Create => {
                 let value = Bytes::copy_from_slice(self.options.name.as_bytes());
-                (Revision(0), Request::RequestPut(PutRequest { key: key.clone(), value, lease }))
+                (Revision(0), RequestOp::put(key.clone(), value, lease))
             }
-            ReadLeaseStep::Delete(created) => {
-                let request = DeleteRangeRequest { key: key.clone(), range_end: Bytes::new() };
-                (created, Request::RequestDeleteRange(request))
-            }
+            ReadLeaseStep::Delete(created) => (created, RequestOp::delete(key.clone(), Bytes::new())),
         };
-        let unchanged = Compare {
-            target: CompareTarget::Create.into(),
-            key,
-            target_union: Some(TargetUnion::CreateRevision(created.0.cast_signed())),
-            ..Compare::default()
-        };
-        let success = vec![RequestOp { request: Some(request) }];
         // The watch reports the result. A failed write is retried at the next renewal.
-        let _ = self.client.txn(TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }).await;
+        let _ = self.client.txn(TxnRequest::if_created_at(key, created.0, request)).await;
     }
 
     /// Renews this master's lease, and with it the right to read from memory.
@@ -115,7 +102,7 @@ impl Shared {
         }
         // Confirm the renewal with a read in the same term. A deposed etcd leader may still renew leases, without
         // effect, but it cannot serve this read, and the other members are in a later term.
-        let request = RangeRequest { key: self.layout.read_lease_key(), count_only: true, ..RangeRequest::default() };
+        let request = RangeRequest::count(self.layout.read_lease_key());
         if let Ok(read) = self.client.range(RESPONSE_TIMEOUT, request).await {
             let term = |header: Option<&ResponseHeader>| header.map(|header| header.raft_term);
             if term(read.header.as_ref()) == term(answer.header.as_ref()) {

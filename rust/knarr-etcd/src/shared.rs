@@ -21,7 +21,7 @@ use crate::layout::{KeyKind, Layout};
 use crate::preflight::parse_marker;
 use crate::progress::Progress;
 
-/// How long a read waits for etcd. After 4 s, the server would give up.
+/// How long a read waits for etcd. It is below the server's own timeout of 4 s.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Shared {
@@ -46,9 +46,9 @@ pub(crate) struct Shared {
     /// Whether the watch has replayed the history from before the start, which is not logged.
     pub caught_up: AtomicBool,
     /// The id of the etcd cluster.
-    etcd_id: AtomicU64,
-    /// The key in etcd and the revision of the last put, to recognize a restored etcd.
-    last: Mutex<Option<(Bytes, Revision)>>,
+    pub etcd_id: AtomicU64,
+    /// The key and revision of the last put. If etcd no longer has it, etcd was restored from a backup.
+    pub last_put: Mutex<Option<(Bytes, Revision)>>,
     reads: Mutex<PendingBarriers>,
 }
 
@@ -57,6 +57,11 @@ pub(crate) struct Shared {
 struct PendingBarriers {
     running: bool,
     waiting: Vec<oneshot::Sender<Result<Revision, StoreError>>>,
+}
+
+/// Starts a task. It is boxed, so that tokio's task code is compiled once for all callers.
+pub fn spawn(task: BoxFuture<()>) {
+    tokio::spawn(task);
 }
 
 fn log_change(key: &KeyKind, record: Option<&Record>) {
@@ -74,11 +79,11 @@ fn log_change(key: &KeyKind, record: Option<&Record>) {
 }
 
 impl Shared {
-    pub fn new(options: Options, calls: FailoverClient) -> Self {
+    pub fn new(options: Options, client: FailoverClient) -> Self {
         let group = Group::default();
         Self {
             layout: Layout::new(&options.prefix),
-            client: calls,
+            client,
             machine: Machine::new(),
             progress: Progress::default(),
             progress_requested: Notify::new(),
@@ -93,7 +98,7 @@ impl Shared {
             open: AtomicBool::new(true),
             caught_up: AtomicBool::new(false),
             etcd_id: AtomicU64::new(0),
-            last: Mutex::default(),
+            last_put: Mutex::default(),
             reads: Mutex::default(),
             options,
         }
@@ -101,22 +106,6 @@ impl Shared {
 
     pub fn is_open(&self) -> bool {
         self.open.load(Ordering::SeqCst)
-    }
-
-    pub fn etcd_id(&self) -> u64 {
-        self.etcd_id.load(Ordering::Relaxed)
-    }
-
-    pub fn set_etcd_id(&self, id: u64) {
-        self.etcd_id.store(id, Ordering::Relaxed);
-    }
-
-    pub fn last_change(&self) -> Option<(Bytes, Revision)> {
-        self.last.lock().clone()
-    }
-
-    pub fn set_last_change(&self, key: &[u8], revision: Revision) {
-        *self.last.lock() = Some((Bytes::copy_from_slice(key), revision));
     }
 
     /// Makes the watch catch up to `revision`, which etcd has and a caller will wait for.
@@ -139,12 +128,11 @@ impl Shared {
                     (name, Term(record.create_revision.0))
                 });
             }
-            (KeyKind::Sole, record) => {
+            (KeyKind::ReadLease, record) => {
                 group.read_lease.owner = record.map(|record| (record.lease.cast_signed(), record.create_revision));
             }
             (KeyKind::Master(name), Some(record)) => {
-                let (address, level) = parse_marker(&record.value);
-                group.masters.insert(name, (address, level));
+                group.masters.insert(name, parse_marker(&record.value));
             }
             (KeyKind::Master(name), None) => {
                 group.masters.remove(&name);
@@ -164,11 +152,7 @@ impl Shared {
             self.reads_until.store(group.read_lease_deadline(&self.options.name).0, Ordering::SeqCst);
             group.standing(&self.options.name)
         };
-        self.standing.send_if_modified(|shown| {
-            let changed = *shown != standing;
-            *shown = standing;
-            changed
-        });
+        self.standing.send_if_modified(|published| std::mem::replace(published, standing) != standing);
     }
 
     /// Whether the state in memory includes everything that any master has acknowledged.
@@ -209,7 +193,7 @@ impl Shared {
         let reading = (!running).then(|| Arc::clone(self).serve_barriers());
         Box::pin(async move {
             if let Some(reading) = reading {
-                tokio::spawn(reading);
+                spawn(Box::pin(reading));
             }
             answer.await.unwrap_or(Err(StoreError::Closed))
         })
@@ -226,7 +210,7 @@ impl Shared {
                 }
                 std::mem::take(&mut reads.waiting)
             };
-            let request = RangeRequest { key: self.layout.cluster_key(), count_only: true, ..RangeRequest::default() };
+            let request = RangeRequest::count(self.layout.cluster_key());
             self.revision_requests.fetch_add(1, Ordering::Relaxed);
             let revision = match self.client.range(BARRIER_TIMEOUT, request).await {
                 Ok(answer) => revision_of(answer.header.as_ref()),
@@ -250,7 +234,7 @@ impl Shared {
             if self.progress.applied() >= revision {
                 answer.await;
             } else {
-                tokio::spawn(answer);
+                spawn(Box::pin(answer));
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::group::Master;
 use crate::layout::Layout;
 use crate::members::{self, Member};
 use crate::preflight::{check_prefix, claim_prefix, to_connect_error};
-use crate::shared::Shared;
+use crate::shared::{Shared, spawn};
 use crate::txn::transact;
 
 /// How long closing waits for etcd to release the leadership.
@@ -74,14 +74,12 @@ impl EtcdStore {
     /// that does not exist yet.
     pub fn check(options: &Options) -> Result<(), ConnectError> {
         Worker::start()?.handle.block_on(async {
-            let calls = FailoverClient::new(options.channels()?);
-            check_prefix(&calls, &Layout::new(&options.prefix), options).await.map(|_| ())
+            let client = FailoverClient::new(options.channels()?);
+            check_prefix(&client, &Layout::new(&options.prefix), options).await.map(|_| ())
         })
     }
 
     /// Opens the store and reads everything under the prefix. A new prefix is marked as this cluster's.
-    ///
-    /// Errors: [`ConnectError`].
     pub fn open(options: Options) -> Result<Arc<Self>, ConnectError> {
         let worker = Worker::start()?;
         let shared = worker.handle.block_on(async {
@@ -90,10 +88,10 @@ impl EtcdStore {
                 claim_prefix(&shared.client, &shared.layout, &options).await?;
             }
             let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            tokio::spawn(shared.clone().run_feed());
+            spawn(Box::pin(shared.clone().run_feed()));
             shared.register().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            tokio::spawn(shared.clone().run_elections());
-            tokio::spawn(shared.clone().maintain());
+            spawn(Box::pin(shared.clone().run_elections()));
+            spawn(Box::pin(shared.clone().maintain()));
             shared.catch_up(current).await.map_err(|failure| to_connect_error(&shared.client, failure))?;
             // Retry: if the only master has died, reads are blocked until its lease expires.
             let begin = Instant::now();
@@ -158,7 +156,7 @@ impl EtcdStore {
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();
-        let listed = self.run_on_worker(async move { Ok(members::list(&shared.client).await) });
+        let listed = self.run_on_worker(async move { Ok(members::fetch_all(&shared.client).await) });
         Box::pin(async move { listed.await.unwrap_or_default() })
     }
 
@@ -170,7 +168,7 @@ impl EtcdStore {
         if !self.shared.is_open() {
             return Box::pin(std::future::ready(Err(StoreError::Closed)));
         }
-        let task = self.handle.spawn(work);
+        let task = self.handle.spawn(Box::pin(work) as BoxFuture<_>);
         Box::pin(async move { task.await.unwrap_or(Err(StoreError::Closed)) })
     }
 }
@@ -236,7 +234,7 @@ impl Store for EtcdStore {
 
     fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>> {
         let shared = self.shared.clone();
-        self.run_on_worker(async move { shared.lease_keep_alive(lease).await })
+        self.run_on_worker(async move { Ok(shared.keep_alive(lease).await?.ttl) })
     }
 
     fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>> {

@@ -18,10 +18,10 @@ use knarr_store::{
 };
 use tokio::time::{Instant, timeout};
 
-use crate::api::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::api::request_op::Request;
-use crate::api::response_op::Response;
-use crate::api::{self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
+use crate::api::{
+    self, CompareResult, CompareTarget, KeyValue, RangeRequest, Request, RequestOp, Response, ResponseOp, TargetUnion,
+    TxnRequest,
+};
 use crate::client::{CallError, revision_of, to_record};
 use crate::layout::{KeyKind, Layout};
 use crate::shared::Shared;
@@ -33,18 +33,18 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the watch may need for a revision that etcd has already committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Executes a transaction. It is applied here when this returns.
+/// Executes a transaction in etcd, and waits until it is applied in memory.
 pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, StoreError> {
     check_txn(&txn)?;
     let counters: Vec<&Bytes> = txn.then.iter().chain(&txn.otherwise).filter_map(counter_key).collect();
     // Serialize additions to the same counter, because concurrent additions would conflict.
     let _guards = shared.counters.lock(&counters).await;
-    let plain = counters.is_empty()
+    let is_direct = counters.is_empty()
         && !txn.otherwise.iter().any(is_write)
         && !txn.compare.iter().any(|compare| matches!(compare, Compare::CounterFits { .. }));
     let end = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let plan = if plain {
+        let plan = if is_direct {
             Plan::direct(&shared.layout, &txn)
         } else {
             Plan::optimistic(&shared.layout, &shared.machine, &txn)?
@@ -69,7 +69,7 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
             return Err(StoreError::Superseded { term });
         }
         // If nothing has changed since the plan was made, the caller's own conditions failed.
-        if plain || plan.at == revision {
+        if is_direct || plan.at == revision {
             let results = shared.machine.read(txn.space, &txn.otherwise, revision)?;
             return Ok(TxnOutcome { revision, succeeded: false, results });
         }
@@ -121,11 +121,11 @@ fn counter_key(op: &Op) -> Option<&Bytes> {
 /// A transaction for etcd.
 struct Plan {
     request: TxnRequest,
-    /// Whether its success means that `then` was executed, and not `otherwise`.
+    /// Whether the request executes the branch `then`; false for `otherwise`.
     succeeds: bool,
     /// Whether its success creates a revision.
     writes: bool,
-    /// The revision of the state that it depends on; 0 if it depends on none.
+    /// The revision at which the plan read the state in memory; 0 if it read nothing.
     at: Revision,
 }
 
@@ -178,16 +178,6 @@ impl Plan {
     }
 }
 
-fn build_etcd_compare(key: Bytes, result: CompareResult, target: CompareTarget, value: TargetUnion) -> api::Compare {
-    api::Compare {
-        result: result.into(),
-        target: target.into(),
-        key,
-        target_union: Some(value),
-        range_end: Bytes::new(),
-    }
-}
-
 fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::Compare> {
     let result = |op: &Cmp| match op {
         Cmp::Equal => CompareResult::Equal,
@@ -196,7 +186,7 @@ fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<
         Cmp::NotEqual => CompareResult::NotEqual,
     };
     let one = |key: &Bytes, op: &Cmp, target, value| {
-        vec![build_etcd_compare(layout.key(space, key), result(op), target, value)]
+        vec![api::Compare::new(layout.key(space, key), result(op), target, value)]
     };
     let mod_revision = |revision: &Revision| TargetUnion::ModRevision(revision.0.cast_signed());
     match compare {
@@ -211,14 +201,11 @@ fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<
         Compare::Lease { key, op, lease } => {
             one(key, op, CompareTarget::Lease, TargetUnion::Lease(lease.cast_signed()))
         }
-        Compare::Term { term } => {
-            let value = TargetUnion::CreateRevision(term.0.cast_signed());
-            vec![build_etcd_compare(layout.leader_key(), CompareResult::Equal, CompareTarget::Create, value)]
-        }
+        Compare::Term { term } => vec![api::Compare::created_at(layout.leader_key(), term.0)],
         Compare::Unchanged { from, to, since } => {
             let before = |(key, range_end): (Bytes, Bytes)| api::Compare {
                 range_end,
-                ..build_etcd_compare(key, CompareResult::Less, CompareTarget::Mod, mod_revision(&since.next()))
+                ..api::Compare::new(key, CompareResult::Less, CompareTarget::Mod, mod_revision(&since.next()))
             };
             let (ranged, single) = layout.deletion_markers(space, from, to);
             vec![before(layout.range(space, from, to)), before(ranged), before((single, Bytes::new()))]
@@ -236,14 +223,12 @@ fn build_request(
     ops: &[Op],
     counted: Option<(&Machine, Revision)>,
 ) -> TxnRequest {
-    let put = |key: &Bytes, value: Bytes, lease: u64| {
-        Request::RequestPut(PutRequest { key: layout.key(space, key), value, lease: lease.cast_signed() })
-    };
+    let put = |key: &Bytes, value, lease: u64| RequestOp::put(layout.key(space, key), value, lease.cast_signed());
     let end = |from: &Bytes, to: &Option<Bytes>| match to {
         None => (layout.key(space, from), Bytes::new()),
         Some(to) => layout.range(space, from, to),
     };
-    let mut success: Vec<Request> = Vec::with_capacity(ops.len() + 1);
+    let mut success = Vec::with_capacity(ops.len() + 1);
     let mut deletions = BTreeSet::new();
     for op in ops {
         success.push(match op {
@@ -256,19 +241,18 @@ fn build_request(
             Op::Delete { from, to } => {
                 deletions.insert(layout.deletion_marker(space, from, to.is_some()));
                 let (key, range_end) = end(from, to);
-                Request::RequestDeleteRange(DeleteRangeRequest { key, range_end })
+                RequestOp::delete(key, range_end)
             }
             Op::Range { from, to, limit } => {
                 let (key, range_end) = end(from, to);
                 let limit = i64::try_from(*limit).unwrap_or(0);
-                Request::RequestRange(RangeRequest { key, range_end, limit, ..RangeRequest::default() })
+                let range = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
+                RequestOp { request: Some(Request::Range(range)) }
             }
         });
     }
-    let mark = |key| Request::RequestPut(PutRequest { key, value: Bytes::new(), lease: 0 });
-    success.extend(deletions.into_iter().map(mark));
-    let success = success.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
-    TxnRequest { compare, success, failure: Vec::new() }
+    success.extend(deletions.into_iter().map(|marker| RequestOp::put(marker, Bytes::new(), 0)));
+    TxnRequest { compare, success }
 }
 
 /// The results of `ops`, which etcd has executed in `revision`.
@@ -280,8 +264,8 @@ fn collect_results(
     responses: Vec<ResponseOp>,
 ) -> Result<Vec<OpResult>, StoreError> {
     let changed = |response: &ResponseOp| match &response.response {
-        Some(Response::ResponsePut(_)) => true,
-        Some(Response::ResponseDeleteRange(response)) => response.deleted > 0,
+        Some(Response::Put(_)) => true,
+        Some(Response::DeleteRange(response)) => response.deleted > 0,
         _ => false,
     };
     // If nothing has changed, the revision belongs to another transaction.
@@ -303,12 +287,12 @@ fn collect_results(
     for (op, response) in ops.iter().zip(responses) {
         results.push(match (op, response.response) {
             (Op::Put { key, .. } | Op::Add { key, .. }, _) => written(key).ok_or(StoreError::OutcomeUnknown)?,
-            (Op::Delete { from, to }, Some(Response::ResponseDeleteRange(response))) if response.deleted > 0 => {
+            (Op::Delete { from, to }, Some(Response::DeleteRange(response))) if response.deleted > 0 => {
                 let gone = changes.iter().filter(|change| change.record.is_none() && inside(&change.key, from, to));
                 OpResult::Delete { deleted: gone.filter_map(deleted).collect() }
             }
             (Op::Delete { .. }, _) => OpResult::Delete { deleted: Vec::new() },
-            (Op::Range { .. }, Some(Response::ResponseRange(response))) => {
+            (Op::Range { .. }, Some(Response::Range(response))) => {
                 let own = |kv: KeyValue| match shared.layout.classify(&kv.key) {
                     KeyKind::Record(_, key) => Some((key, Arc::new(to_record(kv)))),
                     _ => None,

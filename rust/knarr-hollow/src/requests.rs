@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderValue, Method};
 use knarr_client::{Call, Client};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
@@ -43,8 +43,8 @@ pub struct RequestRun {
 
 struct State {
     client: Client,
-    shots: RequestPlan,
-    permits: Semaphore,
+    plan: RequestPlan,
+    permits: Arc<Semaphore>,
     samples: Samples,
     begun: AtomicUsize,
     ended: AtomicBool,
@@ -65,11 +65,11 @@ impl RequestRun {
     }
 
     /// Starts sending the requests. Must be called inside a tokio runtime.
-    pub fn new(client: Client, shots: RequestPlan) -> Self {
+    pub fn new(client: Client, plan: RequestPlan) -> Self {
         let state = Arc::new(State {
             client,
-            permits: Semaphore::new(shots.concurrency),
-            shots,
+            permits: Arc::new(Semaphore::new(plan.concurrency)),
+            plan,
             samples: Samples::default(),
             begun: AtomicUsize::new(0),
             ended: AtomicBool::new(false),
@@ -103,25 +103,23 @@ impl State {
     async fn run(self: Arc<Self>) {
         let began = Instant::now();
         let mut work = JoinSet::new();
-        for (turn, number) in self.shots.numbers.iter().enumerate() {
-            let due = began + Duration::from_secs_f64(turn as f64 / self.shots.rate);
+        for (turn, number) in self.plan.numbers.iter().enumerate() {
+            let due = began + Duration::from_secs_f64(turn as f64 / self.plan.rate);
             tokio::time::sleep_until(due.into()).await;
             // Wait here, not in the task, so that no tasks exist for requests that may not start yet. The semaphore is
             // never closed.
-            let Ok(permit) = self.permits.acquire().await else { return };
-            permit.forget();
+            let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
             self.begun.fetch_add(1, Ordering::Relaxed);
             while work.try_join_next().is_some() {}
-            work.spawn(self.clone().run_request(*number));
+            work.spawn(self.clone().run_request(*number, permit));
         }
         while work.join_next().await.is_some() {}
         self.ended.store(true, Ordering::Release);
     }
 
-    /// Sends the request for a number, whose permit is already acquired, and the deletion that follows.
-    async fn run_request(self: Arc<Self>, number: u32) {
-        let permit = Permit(&self.permits);
-        let RequestPlan { method, paths, body, content_type, delete, .. } = &self.shots;
+    /// Sends the request for a number, and the deletion that follows.
+    async fn run_request(self: Arc<Self>, number: u32, permit: OwnedSemaphorePermit) {
+        let RequestPlan { method, paths, body, content_type, delete, .. } = &self.plan;
         let path = paths[number as usize % paths.len()].fill(number);
         let first =
             Call { content_type: content_type.clone(), ..json_call(method.clone(), path, body.fill(number), TIMEOUT) };
@@ -134,13 +132,13 @@ impl State {
         self.send(number, true, &json_call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
     }
 
-    async fn send(&self, number: u32, again: bool, call: &Call) -> bool {
+    async fn send(&self, number: u32, is_deletion: bool, call: &Call) -> bool {
         let began = Instant::now();
         let sent = send(&self.client, call).await;
         let took = began.elapsed();
         let outcome = sent.map(|answer| last_resource_version(&answer.body));
         let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(Failure { code: 0, .. })));
-        self.samples.add(Sample { number, is_deletion: again, began, took, outcome });
+        self.samples.add(Sample { number, is_deletion, began, took, outcome });
         if lost {
             self.wait_for_server(began).await;
         }
@@ -151,7 +149,7 @@ impl State {
     /// not one for each that the rate would start.
     async fn wait_for_server(&self, since: Instant) {
         self.down_since.lock().get_or_insert(since);
-        let _alone = self.probe_lock.lock().await;
+        let _guard = self.probe_lock.lock().await;
         while self.down_since.lock().is_some() {
             let version = json_call(Method::GET, "/version".to_owned(), String::new(), PROBE_TIMEOUT);
             match send(&self.client, &version).await {
@@ -159,14 +157,5 @@ impl State {
                 Ok(_) | Err(_) => *self.down_since.lock() = None,
             }
         }
-    }
-}
-
-/// Returns a detached permit to the semaphore when dropped.
-struct Permit<'a>(&'a Semaphore);
-
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        self.0.add_permits(1);
     }
 }

@@ -144,7 +144,7 @@ pub struct PodStartup {
 
 struct TrackedObject {
     revision: u64,
-    settled: bool,
+    is_ready: bool,
     bound: bool,
     started: bool,
     owned: bool,
@@ -154,12 +154,12 @@ struct TrackedObject {
 }
 
 impl TrackedObject {
-    /// Whether the object is in state `until`. It counts as Ready only from revision `least` on.
-    fn has_reached(&self, until: TargetState, least: u64) -> bool {
+    /// Whether the object is in state `until`. It counts as Ready only from revision `revision_min` on.
+    fn has_reached(&self, until: TargetState, revision_min: u64) -> bool {
         match until {
             TargetState::Gone => false,
             TargetState::Bound => self.bound,
-            TargetState::Ready => self.settled && self.revision >= least,
+            TargetState::Ready => self.is_ready && self.revision >= revision_min,
         }
     }
 }
@@ -182,7 +182,7 @@ impl TrackerState {
         let key = format!("{}/{}", meta.namespace, meta.name);
         let entry = self.entries.entry_ref(key.as_str()).or_insert_with(|| TrackedObject {
             revision: 0,
-            settled: false,
+            is_ready: false,
             bound: false,
             started: false,
             owned: !meta.owner_references.is_empty(),
@@ -190,15 +190,15 @@ impl TrackerState {
             round: 0,
         });
         entry.revision = meta.resource_version.parse().unwrap_or(0);
-        entry.settled = is_in_desired_state(kind, object);
+        entry.is_ready = is_in_desired_state(kind, object);
         entry.bound = !object.spec.node_name.is_empty();
         entry.round = self.round;
-        if let (Some(until), Some(least)) = (self.until, self.wanted.get(key.as_str()))
-            && entry.has_reached(until, *least)
+        if let (Some(until), Some(revision_min)) = (self.until, self.wanted.get(key.as_str()))
+            && entry.has_reached(until, *revision_min)
         {
             self.wanted.remove(key.as_str());
         }
-        if kind == "Pod" && entry.settled && !entry.started {
+        if kind == "Pod" && entry.is_ready && !entry.started {
             entry.started = true;
             self.starts.push(PodStartup { key, owned: entry.owned, shown: entry.shown, ready: Some(now) });
         }
@@ -236,8 +236,8 @@ impl TrackerState {
         if self.until != Some(until) {
             self.until = Some(until);
             let entries = &self.entries;
-            self.wanted.retain(|key, least| match entries.get(key.as_str()) {
-                Some(entry) => !entry.has_reached(until, *least),
+            self.wanted.retain(|key, revision_min| match entries.get(key.as_str()) {
+                Some(entry) => !entry.has_reached(until, *revision_min),
                 None => until != TargetState::Gone,
             });
         }

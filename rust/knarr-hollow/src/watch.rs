@@ -16,11 +16,10 @@ use tokio::sync::{Notify, Semaphore};
 use crate::Template;
 use crate::sample::{Failure, Sample, Samples, json_call, last_resource_version};
 
-/// The duration of a watch in seconds; a random time of up to the same length is added (like in client-go's reflector).
+/// The minimum duration of a watch. Jitter adds up to as much again, as in client-go.
 const WATCH_SECONDS: u64 = 300;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The delay after a failure, which doubles each time; a random time of up to the same length is added. Like in
-/// client-go's reflector, so that nodes return at the same pace as real ones.
+/// The first back-off. It doubles, with jitter, as in client-go, so that hollow nodes reconnect like real ones.
 const PAUSE_FIRST: Duration = Duration::from_millis(800);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A watch that ends sooner than this counts as rejected.
@@ -36,9 +35,9 @@ pub struct WatchStats {
 }
 
 impl WatchStats {
-    /// Creates the shared state. At most `together` watches are being opened at a time.
-    pub fn new(together: usize) -> Self {
-        let opening = Semaphore::new(together);
+    /// Creates the shared state. At most `concurrency` watches are being opened at a time.
+    pub fn new(concurrency: usize) -> Self {
+        let opening = Semaphore::new(concurrency);
         Self { watching: AtomicUsize::new(0), changes: AtomicU64::new(0), samples: Samples::default(), opening }
     }
 
@@ -74,7 +73,7 @@ pub struct Watch {
     pub client: Client,
     pub path: Arc<Template>,
     pub number: u32,
-    pub figures: Arc<WatchStats>,
+    pub stats: Arc<WatchStats>,
     /// Whether to record a sample each time it is opened.
     pub measured: bool,
     /// The revision after which the watch starts; 0 starts with the existing objects.
@@ -108,7 +107,7 @@ impl Watch {
             }
             match Box::pin(self.open(revision)).await {
                 Ok(mut stream) => {
-                    let (_open, began) = (OpenGuard::new(&self.figures.watching), Instant::now());
+                    let (_open, began) = (OpenGuard::new(&self.stats.watching), Instant::now());
                     listener.on_open();
                     let mut moved = pin!(self.wait_for_server_switch());
                     let was_moved = loop {
@@ -118,7 +117,7 @@ impl Watch {
                         };
                         let Ok(Some(chunk)) = chunk else { break false };
                         let events = memchr::memchr_iter(b'\n', &chunk).count();
-                        self.figures.changes.fetch_add(events as u64, Ordering::Relaxed);
+                        self.stats.changes.fetch_add(events as u64, Ordering::Relaxed);
                         let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
                         revision = last_resource_version(&chunk[..complete]).max(revision);
                         listener.on_chunk(&chunk);
@@ -146,7 +145,7 @@ impl Watch {
 
     async fn open(&self, revision: u64) -> Result<Stream, Failure> {
         // The semaphore is never closed.
-        let _permit = self.figures.opening.acquire().await;
+        let _permit = self.stats.opening.acquire().await;
         let mut path = self.path.fill(self.number);
         path.push(if path.contains('?') { '&' } else { '?' });
         let seconds = WATCH_SECONDS + random_below(WATCH_SECONDS);
@@ -161,7 +160,7 @@ impl Watch {
         if self.measured {
             let outcome = opened.as_ref().map(|_| 0).map_err(Clone::clone);
             let sample = Sample { number: self.number, is_deletion: false, began, took: began.elapsed(), outcome };
-            self.figures.samples.add(sample);
+            self.stats.samples.add(sample);
         }
         opened
     }

@@ -16,7 +16,7 @@ const CONCURRENCY_MAX: usize = 256;
 
 /// A set of watches, which stay open until it is dropped.
 pub struct Watches {
-    figures: Arc<WatchStats>,
+    stats: Arc<WatchStats>,
     begun: Arc<AtomicUsize>,
     task: AbortHandle,
 }
@@ -34,10 +34,10 @@ impl Watches {
 
     /// Opens `count` watches, `rate` per second, on `paths` round-robin. Must be called inside a tokio runtime.
     pub fn new(client: Client, paths: &[Template], count: u32, rate: f64) -> Self {
-        let figures = Arc::new(WatchStats::new(CONCURRENCY_MAX));
+        let stats = Arc::new(WatchStats::new(CONCURRENCY_MAX));
         let begun = Arc::new(AtomicUsize::new(0));
         let paths: Vec<_> = paths.iter().cloned().map(Arc::new).collect();
-        let (own, counter) = (figures.clone(), begun.clone());
+        let (own, counter) = (stats.clone(), begun.clone());
         let task = tokio::spawn(async move {
             // Dropping this task drops all watches.
             let mut held = JoinSet::new();
@@ -45,14 +45,14 @@ impl Watches {
             for number in 0..count {
                 tokio::time::sleep_until((began + Duration::from_secs_f64(f64::from(number) / rate)).into()).await;
                 let path = paths[number as usize % paths.len()].clone();
-                let (client, figures) = (client.clone(), own.clone());
-                let watch = Watch { client, path, number, figures, measured: true, from: 0, moved: None };
+                let (client, stats) = (client.clone(), own.clone());
+                let watch = Watch { client, path, number, stats, measured: true, from: 0, moved: None };
                 held.spawn(watch.run(NullListener));
                 counter.fetch_add(1, Ordering::Relaxed);
             }
             while held.join_next().await.is_some() {}
         });
-        Self { figures, begun, task: task.abort_handle() }
+        Self { stats, begun, task: task.abort_handle() }
     }
 
     pub fn started_count(&self) -> usize {
@@ -60,11 +60,11 @@ impl Watches {
     }
 
     pub fn stats(&self) -> &WatchStats {
-        &self.figures
+        &self.stats
     }
 
     /// One sample for each time that a watch was opened.
     pub fn take_samples(&self) -> Vec<Sample> {
-        self.figures.samples.take()
+        self.stats.samples.take()
     }
 }

@@ -27,7 +27,7 @@ const ZSTD_LEVEL: i32 = 1;
 const STDERR: u8 = 1;
 const TRUNCATED: u8 = 2;
 
-/// Lines that are not compressed.
+/// The uncompressed lines of a block.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub texts: Vec<u8>,
@@ -136,7 +136,7 @@ impl Header {
         out.extend(crc32fast::hash(&out[start..]).to_le_bytes());
     }
 
-    /// None if the bytes do not begin with an intact header.
+    /// Decodes a header. Returns None if it is damaged or incomplete.
     pub fn decode(bytes: &[u8]) -> Option<Header> {
         let (fields, checksum) = bytes.get(..HEADER_BYTES)?.split_last_chunk()?;
         let rest = &mut fields.strip_prefix(MAGIC)?;

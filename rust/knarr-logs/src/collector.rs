@@ -67,7 +67,7 @@ impl Collector {
             }
             ids.extend(path.file_name().and_then(|name| SegmentId::parse(name.to_str()?)));
         }
-        ids.sort();
+        ids.sort_unstable();
         catalog.lock().losses = Losses::load(directory);
         let (directory, node, last_log) = (directory.to_owned(), node.to_owned(), ids.last().map_or(0, |id| id.log));
         let (encoder, max_bytes) = (Encoder::new()?, u64::MAX);
@@ -158,14 +158,14 @@ impl Collector {
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
-    pub fn collect_chunk(&mut self, path: &Path, chance: ReadMode) -> io::Result<bool> {
+    pub fn collect_chunk(&mut self, path: &Path, read_mode: ReadMode) -> io::Result<bool> {
         let Some(log) = self.followed.get_mut(path) else { return Ok(false) };
         let before = log.tail.cursor();
         self.batch.clear();
-        let outcome = log.tail.read(log.phase, chance, &mut self.buffer, &mut self.batch);
+        let outcome = log.tail.read(log.phase, read_mode, &mut self.buffer, &mut self.batch);
         let written = if self.batch.is_empty() { Ok(()) } else { self.output.write(path, log, &self.batch) };
         let outcome = match (outcome, &written) {
-            (_, Err(_)) if chance == ReadMode::Repeatable => {
+            (_, Err(_)) if read_mode == ReadMode::Repeatable => {
                 log.tail = Tail::new(path, log.format, before);
                 return written.map(|()| false);
             }

@@ -96,7 +96,7 @@ fn rotation_suffixes(path: &Path) -> io::Result<Vec<String>> {
     for entry in ignore_not_found(fs::read_dir(directory))?.into_iter().flatten() {
         found.extend(entry?.file_name().to_string_lossy().strip_prefix(&prefix).map(str::to_owned));
     }
-    found.sort();
+    found.sort_unstable();
     Ok(found)
 }
 

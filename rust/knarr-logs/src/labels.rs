@@ -44,7 +44,18 @@ impl Labels {
             bytes += key.len() + value.len() + JSON_BYTES_PER_LABEL;
             bytes <= LABELS_BYTES_MAX
         });
-        first.collect()
+        Labels::from_sorted(first)
+    }
+
+    fn from_sorted<Text: AsRef<str>>(labels: impl IntoIterator<Item = (Text, Text)>) -> Labels {
+        let mut text = String::new();
+        let mut append = |part: &str| {
+            text.push_str(part);
+            u32::try_from(text.len()).expect("an object has far less than 4 GiB")
+        };
+        let offsets = labels.into_iter().map(|(key, value)| ["", key.as_ref(), value.as_ref()].map(&mut append));
+        let offsets = offsets.collect();
+        Labels(Arc::new(LabelData { text: text.into(), offsets }))
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -66,14 +77,7 @@ impl knarr_value::selector::Labels for Labels {
 
 impl<Text: AsRef<str> + Ord> FromIterator<(Text, Text)> for Labels {
     fn from_iter<I: IntoIterator<Item = (Text, Text)>>(labels: I) -> Labels {
-        let mut text = String::new();
-        let mut append = |part: &str| {
-            text.push_str(part);
-            u32::try_from(text.len()).expect("an object has far less than 4 GiB")
-        };
-        let sorted = BTreeMap::from_iter(labels);
-        let offsets = sorted.iter().map(|(key, value)| ["", key.as_ref(), value.as_ref()].map(&mut append)).collect();
-        Labels(Arc::new(LabelData { text: text.into(), offsets }))
+        Labels::from_sorted(BTreeMap::from_iter(labels))
     }
 }
 
@@ -85,7 +89,7 @@ impl Serialize for Labels {
 
 impl<'de> Deserialize<'de> for Labels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Labels, D::Error> {
-        BTreeMap::<String, String>::deserialize(deserializer).map(Labels::from_iter)
+        BTreeMap::<String, String>::deserialize(deserializer).map(Labels::from_sorted)
     }
 }
 

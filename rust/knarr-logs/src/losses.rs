@@ -1,6 +1,6 @@
 //! Records lost lines in `losses.json`. A search reports the losses that affect its result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader, Write};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::files::write_atomically;
 use crate::line::{Source, Span};
 
 const FILE: &str = "losses.json";
-/// Maximum number of detailed losses. Beyond it, the namespace with the most has its oldest kept only in the totals.
+/// Maximum number of detailed losses. Beyond it, the namespace with the most losses drops its oldest entry.
 const LOSSES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ impl Losses {
         }
         self.recent.push(loss);
         if self.recent.len() > LOSSES_MAX {
-            let mut counts = BTreeMap::<&str, usize>::new();
+            let mut counts = HashMap::<&str, usize>::new();
             // On a tie `max_by_key` takes the last item, which here is the older loss.
             let oldest = self.recent.iter().enumerate().rev().max_by_key(|(_, loss)| {
                 let count = counts.entry(loss.namespace()).or_default();

@@ -23,7 +23,7 @@ pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
 /// The time limit for reading a receiver's batch, which is usually full long before.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The memory that a round's logs share for buffered lines. A block that exceeds its log's share is rescanned later.
-const HELD_BYTES_MAX: usize = 8 << 20;
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 const SHARE_BYTES_MIN: usize = 8 << 10;
 
 pub trait Sink {
@@ -51,7 +51,7 @@ pub struct Reader {
     positions: Positions,
     /// For each log, the segment offset at which the last round stopped.
     offsets: BTreeMap<u64, u64>,
-    /// Whether a log that does not begin with line 0 is reported.
+    /// Whether to report a loss if a log's first lines are missing.
     expects_all: bool,
     round: Option<Round>,
     pub(crate) scanner: Scanner,
@@ -85,9 +85,9 @@ struct OpenSegment {
     next_block: Option<(u64, Header)>,
     /// If `next_block` was scanned before, the time of its first line that did not fit into the buffer.
     next_time: Option<i64>,
-    /// The buffered lines. `held` has the number and position of each.
+    /// The buffered lines. `buffered` has the number and position of each.
     batch: Batch,
-    held: VecDeque<(u64, Hit)>,
+    buffered: VecDeque<(u64, Hit)>,
 }
 
 /// Finds the selected lines of blocks.
@@ -186,7 +186,7 @@ impl Reader {
                 self.positions.0.insert(part.log, number + 1);
             } else {
                 // A paused scan keeps its time in the heap, so it is resumed next.
-                let share = (HELD_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
+                let share = (BUFFERED_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
                 match part.open {
                     None => part.open_segment(&self.store, &self.filter, sink),
                     Some(_) => part.scan_block(&self.filter, &mut self.scanner, share, deadline, sink),
@@ -219,8 +219,8 @@ impl Reader {
             if !stays {
                 let part = std::mem::take(&mut parts[index]);
                 *open -= usize::from(part.open.is_some());
-                let held = part.open.and_then(|open| open.held.front().map(|(number, _)| *number));
-                self.positions.0.insert(part.log, held.unwrap_or(part.next_line.max(part.segments[0].first_line)));
+                let buffered = part.open.and_then(|open| open.buffered.front().map(|(number, _)| *number));
+                self.positions.0.insert(part.log, buffered.unwrap_or(part.next_line.max(part.segments[0].first_line)));
             }
             stays
         });
@@ -277,10 +277,10 @@ impl Reader {
 impl OpenSegment {
     /// Passes the first buffered line to the sink, and returns its number.
     fn emit_line(&mut self, sink: &mut dyn Sink) -> Option<u64> {
-        let (number, (index, text)) = self.held.pop_front()?;
+        let (number, (index, text)) = self.buffered.pop_front()?;
         sink.line(&self.source, number, self.batch.line(index, text));
-        if self.held.is_empty() {
-            (self.batch, self.held) = Default::default();
+        if self.buffered.is_empty() {
+            (self.batch, self.buffered) = Default::default();
         }
         Some(number)
     }
@@ -292,12 +292,12 @@ impl OpenSegment {
         for (index, text) in hits {
             let (number, line) = (header.place.first_line + index as u64, scanned.line(index, text));
             let text = self.batch.texts.len()..self.batch.texts.len() + line.text.len();
-            let is_next = self.held.is_empty() && line.time <= reached;
-            if text.end + self.held.len() * size_of::<(u64, Hit)>() > share && !is_next {
+            let is_next = self.buffered.is_empty() && line.time <= reached;
+            if text.end + self.buffered.len() * size_of::<(u64, Hit)>() > share && !is_next {
                 self.next_time = Some(line.time);
                 return Some(number);
             }
-            self.held.push_back((number, (self.held.len(), text)));
+            self.buffered.push_back((number, (self.buffered.len(), text)));
             self.batch.push(line);
         }
         None
@@ -315,8 +315,8 @@ impl LogReader {
                 if there.is_some_and(|header| header.place.first_line == self.next_line) {
                     blocks.offset = self.offset;
                 }
-                let (next_block, next_time, batch, held) = Default::default();
-                self.open = Some(Box::new(OpenSegment { blocks, source, next_block, next_time, batch, held }));
+                let (next_block, next_time, batch, buffered) = Default::default();
+                self.open = Some(Box::new(OpenSegment { blocks, source, next_block, next_time, batch, buffered }));
                 return;
             }
             Ok(None) => {}
@@ -357,7 +357,7 @@ impl LogReader {
     /// A lower bound for the time of the next hit. None if the log has no more lines in this round.
     fn next_time(&mut self, filter: &Filter, sink: &mut dyn Sink) -> Option<i64> {
         if let Some(open) = &mut self.open {
-            if let Some((_, (index, _))) = open.held.front() {
+            if let Some((_, (index, _))) = open.buffered.front() {
                 return Some(open.batch.times[*index]);
             }
             if let Some((_, header)) = open.next_block {

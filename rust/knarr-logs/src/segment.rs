@@ -21,7 +21,7 @@ use crate::record::Format;
 const MAGIC: &[u8; 8] = b"KNARRLOG";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 20;
-/// Earlier releases stored all labels of a pod, which has at most 1.5 MiB.
+/// The size limit of a preamble. It is large, because earlier releases stored up to 1.5 MiB of labels.
 const PREAMBLE_BYTES_MAX: usize = 4 << 20;
 /// Bytes that are searched at a time for the next block after a damaged one.
 const SCAN_BYTES: usize = 64 << 10;

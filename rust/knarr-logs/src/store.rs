@@ -102,7 +102,7 @@ impl Store {
     /// Follows the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
         let phase = if running { Phase::Running } else { Phase::Exited };
-        self.with_collector(|collector| collector.track(path, format, source, phase))
+        self.with_collector(|collector| collector.track(path, format, source, phase))?
     }
 
     /// Durably stores the current contents of the files at or below `prefix`. Call it before a rotation.
@@ -116,10 +116,7 @@ impl Store {
     }
 
     pub fn untrack_removed(&self, prefix: &Path) -> io::Result<()> {
-        self.with_collector(|collector| {
-            collector.untrack_removed(prefix);
-            Ok(())
-        })
+        self.with_collector(|collector| collector.untrack_removed(prefix))
     }
 
     /// Sets the size limit, and removes segments at once if the store exceeds it.
@@ -127,7 +124,7 @@ impl Store {
         self.with_collector(|collector| {
             collector.set_max_bytes(max_bytes);
             collector.remove_excess()
-        })
+        })?
     }
 
     pub fn stats(&self) -> Stats {
@@ -142,14 +139,14 @@ impl Store {
     }
 
     pub(crate) fn select_logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
-        self.with_collector(|collector| Ok(collector.select_logs(which))).unwrap_or_default()
+        self.with_collector(|collector| collector.select_logs(which)).unwrap_or_default()
     }
 
     pub(crate) fn maintain(&self) -> io::Result<()> {
         self.with_collector(|collector| {
             collector.release_buffers();
             collector.remove_expired().and(collector.remove_excess()).and(collector.save_losses())
-        })
+        })?
     }
 
     fn run(&self, stop: &mpsc::Receiver<()>) {
@@ -181,20 +178,17 @@ impl Store {
         /// Stop after 4 GiB, so that a writer that outpaces the collector cannot block the caller forever.
         const TURNS_MAX: usize = 1024;
         let mut result = Ok(());
-        for path in self.with_collector(|collector| Ok(collector.paths_below(prefix))).unwrap_or_default() {
+        for path in self.with_collector(|collector| collector.paths_below(prefix)).unwrap_or_default() {
             let drain_one = || {
                 if let Some(phase) = phase {
-                    self.with_collector(|collector| {
-                        collector.set_phase(&path, phase);
-                        Ok(())
-                    })?;
+                    self.with_collector(|collector| collector.set_phase(&path, phase))?;
                 }
                 for _ in 0..TURNS_MAX {
                     if !self.collect_turn(&path, ReadMode::Final)? {
                         break;
                     }
                 }
-                self.with_collector(|collector| collector.seal(&path))
+                self.with_collector(|collector| collector.seal(&path))?
             };
             result = result.and(drain_one());
         }
@@ -202,10 +196,10 @@ impl Store {
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
-    pub(crate) fn collect_turn(&self, path: &Path, chance: ReadMode) -> io::Result<bool> {
+    pub(crate) fn collect_turn(&self, path: &Path, read_mode: ReadMode) -> io::Result<bool> {
         self.with_collector(|collector| {
             let mut steps = (0..STEPS_PER_TURN).map(|_| {
-                let more = collector.collect_chunk(path, chance);
+                let more = collector.collect_chunk(path, read_mode);
                 // If the disk is too full for this, the next step or the maintenance reports it.
                 let _ = collector.remove_excess();
                 more
@@ -213,13 +207,13 @@ impl Store {
             let more = steps.find(|more| !matches!(more, Ok(true))).unwrap_or(Ok(true));
             collector.spill(path);
             more
-        })
+        })?
     }
 
-    fn with_collector<T>(&self, work: impl FnOnce(&mut Collector) -> io::Result<T>) -> io::Result<T> {
+    fn with_collector<T>(&self, work: impl FnOnce(&mut Collector) -> T) -> io::Result<T> {
         let mut guard = self.collector.lock();
         let result = guard.as_mut().ok_or_else(|| io::Error::other("the log store is closed"));
-        let result = result.and_then(|(collector, _)| work(collector));
+        let result = result.map(|(collector, _)| work(collector));
         // Unlock fairly, so that the collector thread cannot starve other waiters.
         MutexGuard::unlock_fair(guard);
         result

@@ -20,10 +20,9 @@ use crate::spool::Spool;
 const CHUNK_BYTES: usize = 512 << 10;
 /// Room for the time and the tags before the text of a record.
 const RECORD_HEAD_BYTES: usize = 256;
-/// containerd writes what it has buffered to the old file after it has opened the new one. So a renamed file is left
-/// only when it has not changed for this long.
-const SETTLE_NANOS: i64 = 2 * NANOS_PER_SECOND;
-/// A modification time further in the future means that the clock was set back, so the file counts as settled.
+/// How long a rotated file must be unchanged before reading moves on, because containerd flushes it late.
+const QUIET_NANOS: i64 = 2 * NANOS_PER_SECOND;
+/// A modification time further in the future means that the clock was set back, so the file counts as quiet.
 const CLOCK_STEP_NANOS: i64 = 60 * NANOS_PER_SECOND;
 
 struct PartialLine {
@@ -48,7 +47,7 @@ struct StreamState {
     stored_to: Option<Position>,
 }
 
-/// What the writer of the files may still do.
+/// The lifecycle phase of the container that writes the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Running,
@@ -84,7 +83,7 @@ pub(crate) struct Tail {
     at: Option<Position>,
     streams: [StreamState; 2],
     time: i64,
-    /// Inode, length and time of the current file when it was last read to its end.
+    /// The current file's inode, length and modification time when it was last read to its end.
     unchanged: Option<(u64, u64, i64, i64)>,
 }
 
@@ -113,7 +112,7 @@ impl Tail {
     pub fn read(
         &mut self,
         phase: Phase,
-        chance: ReadMode,
+        read_mode: ReadMode,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
     ) -> io::Result<ReadOutcome> {
@@ -126,10 +125,10 @@ impl Tail {
                 let before = self.at;
                 self.read_chunk(file, buffer, batch, &mut outcome)?;
                 outcome.more = self.at != before && self.offset() < file.len;
-                let settled =
-                    !file.renamed_while_open || !(-CLOCK_STEP_NANOS..SETTLE_NANOS).contains(&(now() - file.modified));
+                let is_quiet =
+                    !file.renamed_while_open || !(-CLOCK_STEP_NANOS..QUIET_NANOS).contains(&(now() - file.modified));
                 if !outcome.more
-                    && (phase == Phase::Removed || (files.len() > 1 && (settled || chance == ReadMode::Final)))
+                    && (phase == Phase::Removed || (files.len() > 1 && (is_quiet || read_mode == ReadMode::Final)))
                 {
                     self.finish_file(file, files.get(1), buffer, batch, &mut outcome)?;
                 }

@@ -36,16 +36,14 @@ use crate::storage::{LogTail, build_tail, entry_from_raft, to_raft_metadata};
 pub struct Options {
     /// The identity for a new directory; later it is read from the directory.
     pub identity: Identity,
-    /// Sizes of the log.
     pub log: LogOptions,
     /// Bytes of applied entries to keep in memory for members that lag behind. A single member keeps none.
     pub entry_cache_bytes_max: usize,
-    /// The progress that the directory must contain. None allows a new directory.
+    /// The checkpoint that the directory must have reached. None allows a new directory.
     pub checkpoint: Option<Checkpoint>,
 }
 
 impl Options {
-    /// The options for a single-member group.
     #[must_use]
     pub fn single_member() -> Self {
         Self {
@@ -267,7 +265,6 @@ impl Group {
         &self.membership
     }
 
-    /// Whether this member leads.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
@@ -285,7 +282,6 @@ impl Group {
         Some(MemberId(self.node.raft.leader_id)).filter(|leader| leader.0 != INVALID_ID)
     }
 
-    /// The current term.
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.node.raft.term)
@@ -311,8 +307,7 @@ impl Group {
         Some(Progress { matched, silent_ticks })
     }
 
-    /// Proposes an entry; [`Group::process_ready`] returns it if it is committed. It may be lost. False: there is no
-    /// leader.
+    /// Proposes an entry, which may still be lost. Returns false if there is no leader.
     #[must_use]
     pub fn propose(&mut self, data: Vec<u8>) -> bool {
         self.lost_entry.is_none() && self.node.propose(Vec::new(), data).is_ok()
@@ -415,8 +410,7 @@ impl Group {
         self.lost_entry
     }
 
-    /// The leader closed its connection, so it has probably died. Vote for others now, instead of waiting for its
-    /// timeout. If it is alive, its next heartbeat restores everything.
+    /// Forgets a disconnected leader, so that this member can vote at once. A heartbeat would restore the leader.
     pub fn clear_leader(&mut self) {
         if !self.is_leader() {
             self.node.raft.leader_id = INVALID_ID;
@@ -428,16 +422,17 @@ impl Group {
     }
 
     /// Reports whether the snapshot for `id` arrived.
-    pub fn report_snapshot(&mut self, id: MemberId, whole: bool) {
-        self.node.report_snapshot(id.0, if whole { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
+    pub fn report_snapshot(&mut self, id: MemberId, delivered: bool) {
+        self.node.report_snapshot(id.0, if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
     /// Hands over leadership to the voter with the longest log. Proposals are refused meanwhile. False: this member
     /// does not lead, or no other member responds.
     pub fn transfer_leadership(&mut self) -> bool {
         let me = self.identity.id;
-        let heard = |id: &MemberId| self.progress(*id)?.silent_ticks.filter(|ticks| *ticks <= limits::SILENT_TICKS_MAX);
-        let others = self.membership.voter_ids().into_iter().filter(|id| *id != me && heard(id).is_some());
+        let recent_contact =
+            |id: &MemberId| self.progress(*id)?.silent_ticks.filter(|ticks| *ticks <= limits::SILENT_TICKS_MAX);
+        let others = self.membership.voter_ids().into_iter().filter(|id| *id != me && recent_contact(id).is_some());
         let best = others.max_by_key(|id| self.progress(*id).map(|progress| progress.matched));
         let Some(best) = best.filter(|_| self.is_leader()) else { return false };
         self.node.transfer_leader(best.0);

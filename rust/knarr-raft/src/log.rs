@@ -186,7 +186,7 @@ impl Log {
                 (file, 0, size)
             }
         };
-        let Recovery { batch, hard, entries, life, .. } = recovery;
+        let Recovery { batch, hard, entries, incarnation, .. } = recovery;
         let batch = batch.unwrap_or(1);
         Ok((
             Self {
@@ -198,7 +198,7 @@ impl Log {
                 batch,
                 segments,
                 hard,
-                incarnation: life,
+                incarnation,
                 restarts: false,
                 appended_bytes: 0,
             },
@@ -227,8 +227,7 @@ impl Log {
         Ok((file, size))
     }
 
-    /// Starts another incarnation, durable when this returns. Its number is greater than `after` and than all earlier
-    /// ones.
+    /// Durably starts a new incarnation, with a number greater than `after` and all earlier numbers.
     pub fn begin_incarnation(&mut self, hard: StoredHardState, after: u64) -> Result<(), DiskError> {
         self.incarnation = self.incarnation.max(after) + 1;
         self.append(hard, &[])
@@ -361,7 +360,7 @@ struct Recovery {
     /// The next expected batch; None before the first.
     batch: Option<u64>,
     hard: StoredHardState,
-    life: u64,
+    incarnation: u64,
     entries: Vec<Entry>,
     last_index_of_segment: u64,
     /// A batch was torn, so nothing may follow it.
@@ -380,18 +379,18 @@ impl Recovery {
         if bytes.is_empty() {
             return Err(damaged(0, "the segment is empty"));
         }
-        let look =
+        let read_sector =
             |offset: usize| sector::decode_header(&bytes[offset..(offset + SECTOR_BYTES).min(bytes.len())], number);
         let mut offset = 0;
         'batches: while offset < bytes.len() {
             let mut payload = Vec::new();
             let mut at = offset;
             for expected in 0u32.. {
-                let found = if at < bytes.len() { look(at) } else { Sector::Damaged };
+                let found = if at < bytes.len() { read_sector(at) } else { Sector::Damaged };
                 match found {
                     Sector::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
                     Sector::Zero => break 'batches,
-                    Sector::Whole { batch, sector, last, used } => {
+                    Sector::Intact { batch, sector, last, used } => {
                         let wanted = *self.batch.get_or_insert(batch);
                         if let Some((file, offset)) = &self.torn {
                             return Err(OpenError::Damaged {
@@ -418,10 +417,10 @@ impl Recovery {
         // From here on everything must be zero, except the rest of a torn batch with the expected number.
         let mut torn = None;
         for at in (offset..bytes.len()).step_by(SECTOR_BYTES) {
-            match look(at) {
+            match read_sector(at) {
                 Sector::Zero => {}
                 Sector::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
-                Sector::Whole { batch, sector, .. } => {
+                Sector::Intact { batch, sector, .. } => {
                     let place = offset + sector as usize * SECTOR_BYTES;
                     if Some(batch) != self.batch && self.batch.is_some() || place != at {
                         return Err(damaged(offset, "a batch that was synced is missing"));
@@ -453,7 +452,7 @@ impl Recovery {
                     let mut next = || take_number(&mut payload).ok_or(SHORT);
                     self.hard = StoredHardState { term: next()?, vote: next()?, commit: next()? };
                 }
-                INCARNATION => self.life = take_number(&mut payload).ok_or(SHORT)?,
+                INCARNATION => self.incarnation = take_number(&mut payload).ok_or(SHORT)?,
                 RESTART => {
                     self.entries.clear();
                     self.last_index_of_segment = 0;
@@ -474,8 +473,8 @@ impl Recovery {
         if first && !has_size { Err("the file does not begin like a segment") } else { Ok(()) }
     }
 
-    /// A later entry replaces those at and after its index, because a new leader has overwritten them. Those may be all
-    /// entries here, if the segment before them is covered by a snapshot and was removed.
+    /// Appends an entry, and drops those at and after its index, which a new leader has overwritten. That may drop all
+    /// entries, if the segment before them was removed after a snapshot.
     fn add_entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if let Some(first) = self.entries.first().map(|first| first.index) {
             if entry.index > first + self.entries.len() as u64 {

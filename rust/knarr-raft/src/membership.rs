@@ -16,7 +16,6 @@ pub enum Change {
     Remove(MemberId),
 }
 
-/// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// Its id, which is never reused.
@@ -49,7 +48,6 @@ impl Membership {
         Self { cluster, members: vec![first], last: id }
     }
 
-    /// A member by its id.
     #[must_use]
     pub fn get(&self, id: MemberId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)

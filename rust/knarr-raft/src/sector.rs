@@ -24,7 +24,7 @@ pub(crate) const PAYLOAD_BYTES: usize = SECTOR_BYTES - HEADER_BYTES;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sector {
     Zero,
-    Whole { batch: u64, sector: u32, last: bool, used: usize },
+    Intact { batch: u64, sector: u32, last: bool, used: usize },
     Damaged,
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn decode_header(sector: &[u8], segment: u32) -> Sector {
     if word(0) != crc32fast::hash(&sector[4..SECTOR_BYTES]) || word(20) != segment || used > PAYLOAD_BYTES {
         return Sector::Damaged;
     }
-    Sector::Whole {
+    Sector::Intact {
         batch: u64::from(word(8)) | u64::from(word(12)) << 32,
         sector: word(16),
         last: sector[6] == 1,
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_damage_and_never_zero_or_whole() {
         let sealed = encode_batch(b"some payload", 7, 3);
-        assert_eq!(decode_header(&sealed, 3), Sector::Whole { batch: 7, sector: 0, last: true, used: 12 });
+        assert_eq!(decode_header(&sealed, 3), Sector::Intact { batch: 7, sector: 0, last: true, used: 12 });
         assert_eq!(decode_header(&sealed, 4), Sector::Damaged, "a sector of another segment");
         for bit in 0..SECTOR_BYTES * 8 {
             let mut flipped = sealed.clone();

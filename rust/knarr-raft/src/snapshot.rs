@@ -148,7 +148,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Processes the next piece. False: it is not the expected one, so the sender has to start again.
+    /// Writes the next piece. Returns false if its offset is wrong, so that the sender must start again.
     pub fn write_piece(&mut self, piece: &message::SnapshotPiece) -> Result<bool, DiskError> {
         if piece.offset != self.offset {
             return Ok(false);

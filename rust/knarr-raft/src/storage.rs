@@ -67,17 +67,6 @@ impl LogTail {
             self.entries.pop_front();
         }
     }
-
-    fn term_of(&self, index: u64) -> raft::Result<u64> {
-        if index == self.before.0 {
-            return Ok(self.before.1);
-        }
-        if index < self.before.0 {
-            return Err(Error::Store(StorageError::Compacted));
-        }
-        let entry = self.entries.get((index - self.before.0 - 1) as usize);
-        entry.map(|entry| entry.term).ok_or(Error::Store(StorageError::Unavailable))
-    }
 }
 
 impl Storage for LogTail {
@@ -110,7 +99,14 @@ impl Storage for LogTail {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.term_of(index)
+        if index == self.before.0 {
+            return Ok(self.before.1);
+        }
+        if index < self.before.0 {
+            return Err(Error::Store(StorageError::Compacted));
+        }
+        let entry = self.entries.get((index - self.before.0 - 1) as usize);
+        entry.map(|entry| entry.term).ok_or(Error::Store(StorageError::Unavailable))
     }
 
     fn first_index(&self) -> raft::Result<u64> {

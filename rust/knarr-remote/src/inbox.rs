@@ -4,16 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use knarr_client::Receiver;
 use knarr_value::{Str, Value, json};
-use knarr_view::{Error, Page};
+use knarr_view::{EVENT_BYTES_MAX, Error, Page, Receiver};
 use parking_lot::{Condvar, Mutex};
 
-/// Maximum size of an incomplete watch event.
-const EVENT_BYTES_MAX: usize = 64 << 20;
-
-/// The kind's position in `SUBJECTS`, the namespace and the name. Pods sort last, because scheduling them needs the
-/// other objects.
+/// The kind's index in `WATCHED_KINDS`, namespace and name. Pods sort last, because they depend on the other kinds.
 type Key = (usize, Str, Str);
 type PendingChanges = BTreeMap<Key, Option<Value>>;
 
@@ -131,11 +126,11 @@ fn parse(text: &[u8]) -> Result<Value, Error> {
 }
 
 impl Receiver for KindReceiver {
-    fn begin(&self) {
+    fn begin_list(&self) {
         self.known.lock().listing.clear();
     }
 
-    fn page(&self, body: &[u8]) -> Result<Page, Error> {
+    fn apply_page(&self, body: &[u8]) -> Result<Page, Error> {
         let mut list = parse(body)?;
         let text = |field: &str| list.str_at(&["metadata", field]).to_owned();
         let page = Page { resource_version: text("resourceVersion"), continue_token: text("continue") };
@@ -147,7 +142,7 @@ impl Receiver for KindReceiver {
     }
 
     /// Reports the objects that are missing from the new list as deleted.
-    fn finish(&self, _revision: &str) {
+    fn finish_list(&self, _revision: &str) {
         let mut known = self.known.lock();
         let listed = std::mem::take(&mut known.listing);
         let before = std::mem::replace(&mut known.objects, listed);
@@ -158,11 +153,11 @@ impl Receiver for KindReceiver {
         }
     }
 
-    fn reset(&self) {
+    fn discard_partial_event(&self) {
         self.known.lock().rest.clear();
     }
 
-    fn chunk(&self, body: &[u8]) -> Result<u64, Error> {
+    fn apply_chunk(&self, body: &[u8]) -> Result<u64, Error> {
         let mut known = self.known.lock();
         let known = &mut *known;
         let mut text = std::mem::take(&mut known.rest);
@@ -194,9 +189,9 @@ mod tests {
             let items: Vec<String> = names.iter().map(|name| item(name)).collect();
             format!(r#"{{"metadata":{{"resourceVersion":"5"}},"items":[{}]}}"#, items.join(","))
         };
-        listing.begin();
-        assert_eq!(listing.page(list(&["a", "b"]).as_bytes()).expect("a list").resource_version, "5");
-        listing.finish("5");
+        listing.begin_list();
+        assert_eq!(listing.apply_page(list(&["a", "b"]).as_bytes()).expect("a list").resource_version, "5");
+        listing.finish_list("5");
         inbox.await_lists(1);
         assert_eq!(names(&inbox.take(Duration::ZERO)), [("a", true), ("b", true)]);
 
@@ -206,16 +201,16 @@ mod tests {
             item("a")
         );
         let (one, two) = events.as_bytes().split_at(40);
-        assert_eq!(listing.chunk(one), Ok(0));
-        assert_eq!(listing.chunk(two), Ok(7));
+        assert_eq!(listing.apply_chunk(one), Ok(0));
+        assert_eq!(listing.apply_chunk(two), Ok(7));
         assert_eq!(names(&inbox.take(Duration::ZERO)), [("a", false), ("c", true)]);
 
-        listing.begin();
-        listing.page(list(&["c"]).as_bytes()).expect("a list");
-        listing.finish("9");
+        listing.begin_list();
+        listing.apply_page(list(&["c"]).as_bytes()).expect("a list");
+        listing.finish_list("9");
         assert_eq!(names(&inbox.take(Duration::ZERO)), [("b", false), ("c", true)], "b is no longer listed");
 
         let gone = b"{\"type\":\"ERROR\",\"object\":{\"code\":410}}\n";
-        assert!(matches!(listing.chunk(gone), Err(Error::Status(_))));
+        assert!(matches!(listing.apply_chunk(gone), Err(Error::Status(_))));
     }
 }

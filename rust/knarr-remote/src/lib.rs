@@ -19,10 +19,10 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method};
 use knarr_base::{BoxFuture, Term};
 use knarr_client::{Call, Client, Follow, Observer};
-use knarr_io::scheduler::{Cluster, ObjectHandler, Write, build_binding};
+use knarr_io::scheduler::{Action, Cluster, ObjectHandler, Write, build_binding};
 use knarr_scheduler::Assignment;
 use knarr_scheduler::changes::{WATCHED_KINDS, WatchedKind};
-use knarr_value::{Map, Str, Value, json};
+use knarr_value::{Value, json, value};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -52,13 +52,7 @@ pub struct RemoteCluster {
 
 impl RemoteCluster {
     pub fn new(client: Client, runtime: Handle) -> Self {
-        RemoteCluster {
-            client,
-            runtime,
-            inbox: Arc::default(),
-            leads: AtomicBool::new(false),
-            watches: Mutex::default(),
-        }
+        Self { client, runtime, inbox: Arc::default(), leads: AtomicBool::new(false), watches: Mutex::default() }
     }
 
     /// Begin or stop placing pods.
@@ -167,53 +161,28 @@ impl Cluster for RemoteCluster {
             })
             .collect();
         let client = self.client.clone();
-        Box::pin(async move {
-            let sent = stream::iter(calls).map(|call| {
-                let client = client.clone();
-                async move { send(&client, &call).await }
-            });
-            sent.buffered(BINDINGS_MAX).collect().await
-        })
+        Box::pin(stream::iter(calls).map(move |call| send(client.clone(), call)).buffered(BINDINGS_MAX).collect())
     }
 
     fn write(&self, _term: Term, write: Write) -> BoxFuture<bool> {
-        let (client, call) = (self.client.clone(), build_write_call(write));
-        Box::pin(async move { send(&client, &call).await })
+        Box::pin(send(self.client.clone(), build_write_call(write)))
     }
 }
 
-async fn send(client: &Client, call: &Call) -> bool {
-    client.request(call).await.is_ok_and(|answer| answer.code < 300)
+async fn send(client: Client, call: Call) -> bool {
+    client.request(&call).await.is_ok_and(|answer| answer.code < 300)
 }
 
 fn build_write_call(write: Write) -> Call {
-    match write {
-        Write::Status { namespace, name, patch } => {
-            let path = format!("{}/{name}/status", collection_path("", &namespace, "pods"));
-            build_call(Method::PATCH, path, Some(&patch), "application/strategic-merge-patch+json")
-        }
-        Write::Evict { namespace, name, uid } => {
-            let map = |key: &str, value: Value| Value::Map([(Str::from(key), value)].into_iter().collect::<Map>());
-            let options = map("preconditions", map("uid", uid.into()));
-            build_call(
-                Method::DELETE,
-                format!("{}/{name}", collection_path("", &namespace, "pods")),
-                Some(&options),
-                JSON,
-            )
-        }
-        Write::Event { namespace, event } => {
-            build_call(Method::POST, collection_path("", &namespace, "events"), Some(&event), JSON)
-        }
-        Write::Volume { name, patch } => {
-            let path = format!("{}/{name}", collection_path("", "", "persistentvolumes"));
-            build_call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
-        }
-        Write::Claim { namespace, name, patch } => {
-            let path = format!("{}/{name}", collection_path("", &namespace, "persistentvolumeclaims"));
-            build_call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
-        }
-    }
+    let collection = collection_path("", &write.namespace, write.resource);
+    let path = format!("{collection}/{}", write.name);
+    let (method, path, body, content_type) = match write.action {
+        Action::PatchStatus(body) => (Method::PATCH, path + "/status", body, "application/strategic-merge-patch+json"),
+        Action::MergePatch(body) => (Method::PATCH, path, body, "application/merge-patch+json"),
+        Action::Create(body) => (Method::POST, collection, body, JSON),
+        Action::Delete(uid) => (Method::DELETE, path, value!({"preconditions": {"uid": uid}}), JSON),
+    };
+    build_call(method, path, Some(&body), content_type)
 }
 
 /// The path of a collection. An empty namespace means all namespaces.

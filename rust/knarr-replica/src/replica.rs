@@ -16,8 +16,8 @@ use knarr_base::limits::{
     ENTRY_BYTES_MAX, PROMOTION_LAG_MAX, SILENT_TICKS_MAX, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_LOG_RATIO, STAGGER_TICKS,
     SYNC_BYTES_MAX,
 };
-use knarr_base::{Disk, LogIndex, MemberId, Net, Rng};
-use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, ReceivedSnapshot, Snapshot};
+use knarr_base::{Disk, DiskError, LogIndex, MemberId, Net, Rng};
+use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, ReceivedSnapshot, Snapshot, SnapshotWriter};
 use knarr_store::{
     Command, CommandOutcome, JobRunner, Machine, SnapshotPin, Standing, StoreError, encode_command, run_sequentially,
 };
@@ -36,7 +36,7 @@ pub struct Options {
     /// The highest feature level that this build supports.
     pub level: u32,
     /// Runs the jobs that unpack a snapshot's pages.
-    pub spread: JobRunner,
+    pub run_jobs: JobRunner,
 }
 
 impl Default for Options {
@@ -45,7 +45,7 @@ impl Default for Options {
             raft: knarr_raft::Options::single_member(),
             snapshot_log_bytes_min: SNAPSHOT_LOG_BYTES_MIN,
             level: LEVEL,
-            spread: run_sequentially,
+            run_jobs: run_sequentially,
         }
     }
 }
@@ -84,7 +84,7 @@ pub struct Output<R> {
     /// Callers and their results. A successful read yields [`CommandOutcome::Done`].
     pub answers: Vec<(R, Result<CommandOutcome, StoreError>)>,
     /// The number and bytes of completed commands, which no longer count against the queue's limit.
-    pub settled: (usize, usize),
+    pub completed: (usize, usize),
     /// Whether entries were applied.
     pub applied: bool,
     /// A snapshot replaced the state, and its history lacks changes that the sinks have not seen. They must start over.
@@ -135,15 +135,21 @@ pub struct Replica<R> {
     unsynced: usize,
 }
 
-/// Restores the state from the pages of the snapshot at `index`. Errors: they are invalid or belong to another
-/// snapshot.
+/// Restores the state from a snapshot's pages. Fails if they are invalid or do not end at `index`.
 pub(crate) fn restore_machine(
     pages: &[Bytes],
     index: LogIndex,
-    spread: JobRunner,
+    run_jobs: JobRunner,
 ) -> Result<Machine, knarr_store::Malformed> {
-    let machine = Machine::restore(pages, spread)?;
+    let machine = Machine::restore(pages, run_jobs)?;
     if machine.applied() == index { Ok(machine) } else { Err(knarr_store::Malformed("snapshot: index")) }
+}
+
+/// Writes the pinned state as a snapshot file. Returns its size in bytes.
+pub fn write_snapshot(disk: &dyn Disk, state: &Machine, head: &Snapshot, pin: &SnapshotPin) -> Result<u64, DiskError> {
+    let mut writer = SnapshotWriter::new(disk, head)?;
+    state.write_pages(pin, |page| writer.write_page(&page))?;
+    writer.finish()
 }
 
 impl<R> Replica<R> {
@@ -154,7 +160,7 @@ impl<R> Replica<R> {
         let mut started = Group::open(disk, options.raft.clone(), rng)?;
         let machine = match started.pages.take() {
             Some(pages) => {
-                restore_machine(&pages, started.group.applied(), options.spread).map_err(OpenError::Malformed)?
+                restore_machine(&pages, started.group.applied(), options.run_jobs).map_err(OpenError::Malformed)?
             }
             None => Machine::new(),
         };
@@ -195,8 +201,7 @@ impl<R> Replica<R> {
         Ok(replica)
     }
 
-    /// Ends this incarnation properly. Records what is committed, so that the next one knows it before it hears from
-    /// the others.
+    /// Persists the commit index before a shutdown, so that the next start need not learn it from the others.
     pub fn close(&mut self) -> Result<(), FatalError> {
         self.group.begin_incarnation(0).map(|_| ()).map_err(FatalError::Disk)
     }
@@ -254,8 +259,8 @@ impl<R> Replica<R> {
         self.levels.insert(member, level);
     }
 
-    /// A member closed its connection. If it is the leader, the others need not wait for its timeout. They start
-    /// elections one after the other, so that they do not split the votes.
+    /// Handles a closed connection. If it was the leader's, it schedules an early election, staggered between the
+    /// voters to avoid split votes.
     pub fn report_disconnect(&mut self, member: MemberId) {
         if self.group.leader() != Some(member) || self.group.is_leader() {
             return;
@@ -281,8 +286,8 @@ impl<R> Replica<R> {
     }
 
     /// Reports whether a snapshot file reached a member.
-    pub fn report_snapshot(&mut self, member: MemberId, whole: bool) {
-        self.group.report_snapshot(member, whole);
+    pub fn report_snapshot(&mut self, member: MemberId, delivered: bool) {
+        self.group.report_snapshot(member, delivered);
     }
 
     /// Proposes a change of members; [`Replica::membership`] shows whether it has happened. False: there is no leader.
@@ -359,14 +364,14 @@ impl<R> Replica<R> {
             output.applied |= raised.applied;
             output.gap |= raised.gap;
         }
-        let settled = self.proposals.take_completions(self.ticks);
-        output.answers.extend(settled.answers.into_iter().map(|(reply, error)| (reply, Err(error))));
-        output.settled = (settled.count, settled.bytes);
+        let completed = self.proposals.take_completions(self.ticks);
+        output.answers.extend(completed.answers.into_iter().map(|(reply, error)| (reply, Err(error))));
+        output.completed = (completed.count, completed.bytes);
         Ok(output)
     }
 
     fn run_round(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
-        let mut output = Output { answers: Vec::new(), settled: (0, 0), applied: false, gap: false };
+        let mut output = Output { answers: Vec::new(), completed: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
         // Keep entries for absent members while replaying them is faster than sending a snapshot.
         self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
@@ -382,7 +387,7 @@ impl<R> Replica<R> {
             let done = self.group.process_ready(net).map_err(FatalError::Disk)?;
             if let Some((snapshot, pages, bytes)) = done.restored {
                 let newer =
-                    restore_machine(&pages, snapshot.index, self.options.spread).map_err(FatalError::Malformed)?;
+                    restore_machine(&pages, snapshot.index, self.options.run_jobs).map_err(FatalError::Malformed)?;
                 output.gap |= !self.machine.replace(newer);
                 self.snapshot_bytes = bytes;
                 info!(member = self.group.identity().id.0, index = snapshot.index.0, bytes, "snapshot installed");
@@ -467,10 +472,10 @@ impl<R> Replica<R> {
         let status = |member: &Member| {
             let progress = self.group.progress(member.id);
             let silent = progress.and_then(|progress| progress.silent_ticks);
-            let heard = member.id == me || silent.is_some_and(|ticks| ticks <= SILENT_TICKS_MAX);
+            let is_active = member.id == me || silent.is_some_and(|ticks| ticks <= SILENT_TICKS_MAX);
             let lag =
                 progress.filter(|_| self.group.is_leader()).map(|progress| last.0 - progress.matched.0.min(last.0));
-            MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active: heard, lag }
+            MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active, lag }
         };
         self.membership().members.iter().map(status).collect()
     }

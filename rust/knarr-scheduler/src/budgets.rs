@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use knarr_value::{LabelSelector, Str, Value};
 
+use crate::HashMap;
 use crate::pod::Pod;
 
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ struct Budget {
 #[derive(Clone, Debug, Default)]
 pub struct Budgets {
     all: BTreeMap<(Str, Str), Budget>,
-    /// Counts changes.
+    /// Incremented at every change, to invalidate cached preemption costs.
     pub version: u64,
 }
 
@@ -45,10 +46,9 @@ impl Budgets {
         self.all.insert(key, budget);
     }
 
-    /// Splits the pods, in order, into those whose eviction would violate a budget after all pods before them are
-    /// evicted, and the others.
+    /// Splits the pods into those that violate a budget and the rest, assuming that they are evicted in order.
     pub fn partition<'p>(&self, pods: Vec<&'p Pod>) -> (Vec<&'p Pod>, Vec<&'p Pod>) {
-        let mut left: BTreeMap<&(Str, Str), i64> = BTreeMap::new();
+        let mut left: HashMap<&(Str, Str), i64> = HashMap::default();
         pods.into_iter().partition(|pod| {
             let from = (pod.namespace.clone(), Str::default());
             let there = self.all.range(from..).take_while(|((namespace, _), _)| *namespace == pod.namespace);

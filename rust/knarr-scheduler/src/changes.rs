@@ -23,8 +23,8 @@ pub enum WatchedKind {
     Pod,
 }
 
-/// (what, group, resource, kind), all in version v1. Pods are last, because the other objects are needed to judge them.
-/// A server may lack all of them but nodes and pods.
+/// Each watched kind with its group, resource and name, all in version v1. Pods come last, because scheduling them
+/// needs the other objects. Only nodes and pods are required.
 pub static WATCHED_KINDS: [(WatchedKind, &str, &str, &str); 15] = [
     (WatchedKind::Node, "", "nodes", "Node"),
     (WatchedKind::Budget, "policy", "poddisruptionbudgets", "PodDisruptionBudget"),

@@ -1,5 +1,4 @@
-//! Equivalence classes: pods with equal requirements share one bitmap of the nodes that can take them, apart from the
-//! load.
+//! Equivalence classes: pods with equal constraints share one bitmap of the nodes that pass the static filters.
 //!
 //! ```text
 //!   class 7:  admitted  1 1 0 1 1 1 0 1 ...     static filters passed, one bit a node
@@ -29,14 +28,14 @@ const SCORES_MAX: usize = 16 << 20;
 const CLASSES_MIN: usize = 64;
 
 /// The cached state of one class.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Class {
-    pub demands: Arc<SchedulingConstraints>,
+    pub constraints: Arc<SchedulingConstraints>,
     /// Nodes that pass the static filters.
     pub admitted: FixedBitSet,
-    /// For each node: the stamp at which it was scored, and its load-dependent score or `place::FULL`.
+    /// For each node: the generation at which it was scored, and its load-dependent score or `place::FULL`.
     pub scores: Vec<(u32, i32)>,
-    pub losses: PreemptionCosts,
+    pub preemption_costs: PreemptionCosts,
     version: u64,
     used: u64,
     /// Why no node was feasible.
@@ -50,8 +49,9 @@ pub struct Class {
 pub struct StateVersion {
     /// Counts changes that may make room for any pod.
     pub openings: u64,
-    /// The `Rules::serial` of the pod's inter-pod rules. `changes` counts the changes of their tallies.
+    /// The `Rules::serial` of the pod's inter-pod rules.
     pub rules: u64,
+    /// Counts the changes of those rules' tallies.
     pub changes: u64,
 }
 
@@ -60,7 +60,7 @@ pub struct StateVersion {
 pub struct PreemptionCosts {
     /// The priority, and the version of the budgets.
     made_for: (i64, u64),
-    /// For each node: the stamp at which the cost was computed, and the cost.
+    /// For each node: the generation at which the cost was computed, and the cost.
     by_node: Vec<(u32, Option<PreemptionCost>)>,
 }
 
@@ -75,12 +75,12 @@ impl PreemptionCosts {
     }
 
     pub fn get(&self, nodes: &Nodes, at: Ordinal) -> Option<PreemptionCost> {
-        let (stamp, loss) = self.by_node[at.index()];
-        loss.filter(|_| stamp == nodes.stamp[at.index()])
+        let (generation, cost) = self.by_node[at.index()];
+        cost.filter(|_| generation == nodes.generation[at.index()])
     }
 
-    pub fn put(&mut self, nodes: &Nodes, at: Ordinal, loss: PreemptionCost) {
-        self.by_node[at.index()] = (nodes.stamp[at.index()], Some(loss));
+    pub fn put(&mut self, nodes: &Nodes, at: Ordinal, cost: PreemptionCost) {
+        self.by_node[at.index()] = (nodes.generation[at.index()], Some(cost));
     }
 }
 
@@ -93,62 +93,49 @@ pub struct FailureCache(HashMap<u64, (StateVersion, i64, String)>);
 
 impl FailureCache {
     /// The message for a pod of this priority.
-    pub fn get(&self, moment: StateVersion, priority: i64) -> Option<&str> {
-        let (at, highest, message) = self.0.get(&moment.rules)?;
-        (*at == moment && priority <= *highest).then_some(message)
+    pub fn get(&self, current_version: StateVersion, priority: i64) -> Option<&str> {
+        let (at, highest, message) = self.0.get(&current_version.rules)?;
+        (*at == current_version && priority <= *highest).then_some(message)
     }
 
-    pub fn put(&mut self, moment: StateVersion, priority: i64, message: &str) {
+    pub fn put(&mut self, current_version: StateVersion, priority: i64, message: &str) {
         if self.0.len() >= CACHED_FAILURES_MAX {
             self.0.clear();
         }
-        self.0.insert(moment.rules, (moment, priority, message.to_owned()));
+        self.0.insert(current_version.rules, (current_version, priority, message.to_owned()));
     }
 }
 
 /// The classes in use.
 #[derive(Debug, Default)]
 pub struct Classes {
-    by_demands: HashMap<Arc<SchedulingConstraints>, Class>,
+    by_constraints: HashMap<Arc<SchedulingConstraints>, Class>,
     uses: u64,
 }
 
 impl Classes {
     /// Returns the class for these constraints, after applying recent node changes to it.
-    pub fn get(&mut self, profile: &Profile, nodes: &Nodes, demands: &Arc<SchedulingConstraints>) -> &mut Class {
+    pub fn get(&mut self, profile: &Profile, nodes: &Nodes, constraints: &Arc<SchedulingConstraints>) -> &mut Class {
         self.uses += 1;
         let most = (SCORES_MAX / nodes.column_len().max(1)).clamp(CLASSES_MIN, CLASSES_MAX);
-        if self.by_demands.len() >= most && !self.by_demands.contains_key(demands) {
+        if self.by_constraints.len() >= most && !self.by_constraints.contains_key(constraints) {
             self.drop_oldest();
         }
-        let class = self.by_demands.entry(demands.clone()).or_insert_with(|| Class {
-            demands: demands.clone(),
-            admitted: FixedBitSet::new(),
-            scores: Vec::new(),
-            losses: PreemptionCosts::default(),
+        let class = self.by_constraints.entry(constraints.clone()).or_insert_with(|| Class {
+            constraints: constraints.clone(),
             version: u64::MAX,
-            used: 0,
-            filter_failures: FailureCache::default(),
-            preemption_failures: FailureCache::default(),
+            ..Class::default()
         });
         class.used = self.uses;
         class.sync_with_nodes(profile, nodes);
         class
     }
 
-    pub fn len(&self) -> usize {
-        self.by_demands.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.by_demands.is_empty()
-    }
-
     fn drop_oldest(&mut self) {
-        let mut ages: Vec<u64> = self.by_demands.values().map(|class| class.used).collect();
+        let mut ages: Vec<u64> = self.by_constraints.values().map(|class| class.used).collect();
         ages.sort_unstable();
         let keep_from = ages[ages.len() / 2];
-        self.by_demands.retain(|_, class| class.used >= keep_from);
+        self.by_constraints.retain(|_, class| class.used >= keep_from);
     }
 }
 
@@ -161,22 +148,14 @@ impl Class {
         self.admitted.grow(nodes.column_len());
         self.scores.resize(nodes.column_len(), (0, 0));
         match nodes.changed_since(self.version) {
-            Some(changed) => {
-                for at in changed {
-                    self.filter_node(profile, nodes, *at);
-                }
-            }
-            None => {
-                for at in 0..nodes.column_len() {
-                    self.filter_node(profile, nodes, Ordinal(at as u32));
-                }
-            }
+            Some(changed) => changed.iter().for_each(|at| self.filter_node(profile, nodes, *at)),
+            None => (0..nodes.column_len()).for_each(|at| self.filter_node(profile, nodes, Ordinal(at as u32))),
         }
         self.version = now;
     }
 
     fn filter_node(&mut self, profile: &Profile, nodes: &Nodes, at: Ordinal) {
         let live = nodes.live.contains(at.index());
-        self.admitted.set(at.index(), live && plugins::passes_static_filters(profile, nodes, at, &self.demands));
+        self.admitted.set(at.index(), live && plugins::passes_static_filters(profile, nodes, at, &self.constraints));
     }
 }

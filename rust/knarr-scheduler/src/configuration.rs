@@ -31,9 +31,7 @@ impl<'v> Field<'v> {
     }
 
     fn report_invalid(&self, problems: &mut Problems, why: &str) {
-        let mut shown = Vec::new();
-        knarr_value::json::write(self.value, &mut shown);
-        self.report(problems, format!("Invalid value: {}: {why}", String::from_utf8_lossy(&shown)));
+        self.report(problems, format!("Invalid value: {}: {why}", self.value));
     }
 
     /// Returns the `known` fields of an object, and reports all others as problems.
@@ -260,8 +258,7 @@ fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &
     }
 }
 
-/// What kube-scheduler calls the plugins of an extension point. Those of `multiPoint` are first looked for among the
-/// PreFilterPlugins.
+/// The plugin interface that kube-scheduler names in errors. For `multiPoint`, it names PreFilterPlugin.
 fn plugin_interface_name(item: &Field<'_>) -> &'static str {
     let of = |point: &str| item.path.contains(&format!(".plugins.{point}."));
     match () {

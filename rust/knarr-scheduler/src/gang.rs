@@ -1,15 +1,16 @@
-//! Gangs: pods of a group that get nodes together. Which pods belong to which gang, and how long a gang may be incomplete.
+//! Tracks the members and deadlines of gangs, which are groups of pods that are scheduled together.
 //!
 //! ```text
 //!   some members get nodes --> (incomplete) --enough are bound--> (complete)
 //!                                   '--time is over--> due: all members give their nodes back
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use knarr_base::Instant;
 use knarr_value::Str;
 
+use crate::HashMap;
 use crate::pod::Pod;
 use crate::pod::gang::Gang;
 use crate::queue::Key;
@@ -25,10 +26,10 @@ pub type GangKey = (Str, Str);
 #[derive(Clone, Debug, Default)]
 struct Members {
     keys: BTreeSet<Key>,
-    /// How many of them are bound to a node.
+    /// The number of members that are bound to a node.
     bound: usize,
     /// Pod counts by controller uid.
-    runs: BTreeMap<Str, ControllerCounts>,
+    runs: HashMap<Str, ControllerCounts>,
     /// The deadline at which an incomplete gang releases its nodes.
     until: Option<Instant>,
 }
@@ -74,7 +75,7 @@ impl Members {
 /// Failed pods do not count, because they are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Gangs {
-    by_name: BTreeMap<GangKey, Members>,
+    by_name: HashMap<GangKey, Members>,
     deadlines: BTreeSet<(Instant, GangKey)>,
 }
 
@@ -125,9 +126,9 @@ impl Gangs {
         self.by_name.get(name).map_or(0, Members::succeeded_count)
     }
 
-    /// Starts the timeout of an incomplete gang that holds nodes. `anew` restarts a running one.
-    pub fn start_timeout(&mut self, name: &GangKey, gang: &Gang, now: Instant, anew: bool) {
-        let Some(members) = self.by_name.get_mut(name).filter(|members| anew || members.until.is_none()) else {
+    /// Starts the timeout of an incomplete gang that holds nodes. `restart` restarts a running one.
+    pub fn start_timeout(&mut self, name: &GangKey, gang: &Gang, now: Instant, restart: bool) {
+        let Some(members) = self.by_name.get_mut(name).filter(|members| restart || members.until.is_none()) else {
             return;
         };
         let until = Instant(now.0.saturating_add(gang.timeout_seconds.saturating_mul(SECOND)));

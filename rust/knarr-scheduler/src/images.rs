@@ -5,7 +5,7 @@ use knarr_value::{Str, Value};
 
 use crate::HashMap;
 
-/// One name of an image.
+/// An image under one of its names, and the nodes that have it.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     name: Str,

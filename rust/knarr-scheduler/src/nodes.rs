@@ -40,8 +40,7 @@ impl Host<'_> {
     }
 }
 
-/// Number of changes kept for classes that have not been used for a while. A class that is further behind is computed
-/// anew.
+/// The length of the log of node changes. A class that is further behind rebuilds its bitmap.
 const CHANGES_MAX: usize = 4096;
 
 /// Every node, by column.
@@ -52,7 +51,7 @@ pub struct Nodes {
     pub labels: Vec<Vec<(Str, Str)>>,
     pub taints: Vec<Vec<Taint>>,
     /// Nodes with PreferNoSchedule taints.
-    pub avoided: FixedBitSet,
+    pub prefer_no_schedule: FixedBitSet,
     pub unschedulable: Vec<bool>,
     pub milli_cpu: Vec<i64>,
     pub memory: Vec<i64>,
@@ -65,9 +64,9 @@ pub struct Nodes {
     pub nonzero_memory: Vec<i64>,
     pub pods: Vec<i64>,
     /// A per-node counter that advances whenever resources or pods change. Never 0.
-    pub stamp: Vec<u32>,
+    pub generation: Vec<u32>,
     /// The pods on each node, with their priorities.
-    pub residents: Vec<Vec<(i64, Key)>>,
+    pub pods_on_node: Vec<Vec<(i64, Key)>>,
     /// The host ports in use: number, protocol and address.
     pub ports: Vec<Multiset<(i64, Str, Str)>>,
     pub scalar: Vec<Vec<(Str, i64)>>,
@@ -76,7 +75,7 @@ pub struct Nodes {
     pub disks: Vec<Multiset<Disk>>,
     pub images: Images,
     by_name: HashMap<Str, Ordinal>,
-    holes: Vec<Ordinal>,
+    free_ordinals: Vec<Ordinal>,
     changes: Vec<Ordinal>,
     /// Number of changes that were dropped from `changes`.
     changes_before: u64,
@@ -91,7 +90,7 @@ impl Nodes {
         self.by_name.is_empty()
     }
 
-    /// Ordinals in use or free: the length of every column.
+    /// The length of every column, including the slots of removed nodes.
     pub fn column_len(&self) -> usize {
         self.name.len()
     }
@@ -130,7 +129,7 @@ impl Nodes {
             new || self.labels[i] != labels || self.taints[i] != taints || self.unschedulable[i] != unschedulable;
         if moved {
             (self.labels[i], self.taints[i], self.unschedulable[i]) = (labels, taints, unschedulable);
-            self.avoided.set(i, self.taints[i].iter().any(|taint| taint.effect == "PreferNoSchedule"));
+            self.prefer_no_schedule.set(i, self.taints[i].iter().any(|taint| taint.effect == "PreferNoSchedule"));
             self.record_change(at);
         }
         moved || loads_changed
@@ -145,29 +144,29 @@ impl Nodes {
         let Some(at) = self.by_name.remove(name) else { return };
         let i = at.index();
         self.live.set(i, false);
-        self.avoided.set(i, false);
+        self.prefer_no_schedule.set(i, false);
         self.name[i] = Str::default();
         self.labels[i].clear();
         self.taints[i].clear();
         (self.milli_cpu[i], self.memory[i], self.storage[i], self.pods_max[i]) = (0, 0, 0, 0);
         self.scalar[i].clear();
         self.images.set_node_images(i, None);
-        self.holes.push(at);
+        self.free_ordinals.push(at);
         self.record_change(at);
     }
 
     /// Add (`sign` 1) or subtract (-1) a pod's resources. Sums wrap, like kube-scheduler's: pods that name their node
     /// may request any amount, and exactly the same amount must be subtracted later.
-    pub fn add_load(&mut self, at: Ordinal, demands: &SchedulingConstraints, sign: i64) {
+    pub fn add_load(&mut self, at: Ordinal, constraints: &SchedulingConstraints, sign: i64) {
         let i = at.index();
-        let requests = &demands.requests;
+        let requests = &constraints.requests;
         self.bump_generation(i);
         for (column, amount) in [
             (&mut self.used_milli_cpu, requests.milli_cpu),
             (&mut self.used_memory, requests.memory),
             (&mut self.used_storage, requests.storage),
-            (&mut self.nonzero_milli_cpu, demands.nonzero.0),
-            (&mut self.nonzero_memory, demands.nonzero.1),
+            (&mut self.nonzero_milli_cpu, constraints.nonzero.0),
+            (&mut self.nonzero_memory, constraints.nonzero.1),
             (&mut self.pods, 1),
         ] {
             column[i] = column[i].wrapping_add(amount.wrapping_mul(sign));
@@ -180,28 +179,28 @@ impl Nodes {
                 row.remove(name);
             }
         }
-        for port in &demands.ports {
+        for port in &constraints.ports {
             multiset::add(&mut self.ports[i], &(port.port, port.protocol.clone(), port.address.clone()), sign);
         }
-        demands.disks.iter().for_each(|disk| multiset::add(&mut self.disks[i], disk, sign));
+        constraints.disks.iter().for_each(|disk| multiset::add(&mut self.disks[i], disk, sign));
     }
 
     fn bump_generation(&mut self, i: usize) {
-        self.stamp[i] = self.stamp[i].wrapping_add(1).max(1);
+        self.generation[i] = self.generation[i].wrapping_add(1).max(1);
     }
 
     pub fn add_pod(&mut self, at: Ordinal, priority: i64, key: &Key) {
-        self.residents[at.index()].push((priority, key.clone()));
+        self.pods_on_node[at.index()].push((priority, key.clone()));
     }
 
     pub fn remove_pod(&mut self, at: Ordinal, key: &Key) {
-        let residents = &mut self.residents[at.index()];
-        if let Some(found) = residents.iter().position(|(_, each)| each == key) {
-            residents.swap_remove(found);
+        let pods_on_node = &mut self.pods_on_node[at.index()];
+        if let Some(found) = pods_on_node.iter().position(|(_, each)| each == key) {
+            pods_on_node.swap_remove(found);
         }
     }
 
-    /// A scalar resource: (allocatable, requested).
+    /// Returns the allocatable and the requested amount of a scalar resource.
     pub fn scalar_resource(&self, at: Ordinal, name: &str) -> (i64, i64) {
         let find = |row: &[(Str, i64)]| row.iter().find(|(n, _)| n == name).map_or(0, |(_, amount)| *amount);
         (find(&self.scalar[at.index()]), self.used_scalar[at.index()].get(name).copied().unwrap_or(0))
@@ -227,12 +226,12 @@ impl Nodes {
     }
 
     fn allocate_ordinal(&mut self, name: &str) -> Ordinal {
-        let at = match self.holes.pop() {
+        let at = match self.free_ordinals.pop() {
             Some(at) => at,
             None => {
                 let at = Ordinal(self.name.len() as u32);
                 self.live.grow(self.name.len() + 1);
-                self.avoided.grow(self.name.len() + 1);
+                self.prefer_no_schedule.grow(self.name.len() + 1);
                 self.name.push(Str::default());
                 self.labels.push(Vec::new());
                 self.taints.push(Vec::new());
@@ -251,8 +250,8 @@ impl Nodes {
                 ] {
                     column.push(0);
                 }
-                self.stamp.push(0);
-                self.residents.push(Vec::new());
+                self.generation.push(0);
+                self.pods_on_node.push(Vec::new());
                 self.ports.push(Multiset::new());
                 self.scalar.push(Vec::new());
                 self.used_scalar.push(BTreeMap::new());

@@ -37,8 +37,7 @@ pub struct SchedulingConstraints {
     pub placement: Placement,
     pub preferred: Vec<(i64, Term)>,
     pub ports: Vec<HostPort>,
-    /// The node affinities of the pod's bound volumes. Filled in at scheduling time, because they depend on other
-    /// objects.
+    /// The node affinities of the pod's bound volumes. Filled in at scheduling time.
     pub volumes: Vec<VolumeAffinity>,
     /// Disks that the pod mounts without a claim.
     pub disks: Vec<Disk>,
@@ -63,7 +62,7 @@ pub struct InterPodSpec {
     pub terms: Vec<AffinityTerm>,
     pub spread: Vec<Constraint>,
     /// The nodes that the pod selects, used by the default spread constraints.
-    pub among: NodeFilter,
+    pub node_filter: NodeFilter,
     /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
     pub owner: Option<(Str, Str)>,
 }
@@ -82,11 +81,11 @@ pub struct Pod {
     pub namespace: Str,
     pub name: Str,
     pub uid: Str,
-    /// The node it is bound to; empty if none.
+    /// The pod's node; empty if it is unbound.
     pub node: Str,
     pub scheduler: Str,
     pub priority: i64,
-    /// Succeeded or Failed: it no longer uses resources.
+    /// Whether the pod has succeeded or failed, and so uses no resources.
     pub ended: bool,
     pub succeeded: bool,
     pub deleting: bool,
@@ -96,17 +95,17 @@ pub struct Pod {
     pub preempts: bool,
     /// The nominated node, where resources are being freed for it; empty if none.
     pub nominated: Str,
-    /// When its node started it, in seconds since the epoch; `i64::MAX` before that.
+    /// The pod's start time in seconds since the epoch; `i64::MAX` if it has not started.
     pub started: i64,
-    /// It has scheduling gates: it is not scheduled until they are removed.
+    /// Whether scheduling gates hold the pod back.
     pub gated: bool,
     /// Names a list with more than [`LIST_MAX`] items. The list is read only in part, and the pod is not scheduled.
     pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of the pod's volumes, without duplicates.
     pub claims: Vec<PodClaim>,
-    pub demands: Arc<SchedulingConstraints>,
-    pub ties: Arc<InterPodSpec>,
+    pub constraints: Arc<SchedulingConstraints>,
+    pub inter_pod: Arc<InterPodSpec>,
     /// The images of all its containers, with a tag.
     pub images: Arc<Vec<Str>>,
     /// The pod group that this pod is scheduled with.
@@ -128,12 +127,12 @@ impl Pod {
         let phase = object.str_at(&["status", "phase"]);
         let deleting = object.path(&["metadata", "deletionTimestamp"]).is_some();
         let labels = labels_of(object.path(&["metadata", "labels"]));
-        let ties = parse_inter_pod_spec(object, spec, &labels);
-        let demands = parse_constraints(spec);
+        let inter_pod = parse_inter_pod_spec(object, spec, &labels);
+        let constraints = parse_constraints(spec);
         let lengths = [
-            ("pod affinity terms", ties.terms.len()),
-            ("topology spread constraints", ties.spread.len()),
-            ("disks without a claim", demands.disks.len()),
+            ("pod affinity terms", inter_pod.terms.len()),
+            ("topology spread constraints", inter_pod.spread.len()),
+            ("disks without a claim", constraints.disks.len()),
         ];
         Pod {
             namespace: text(&["metadata", "namespace"]),
@@ -152,9 +151,9 @@ impl Pod {
             gated: !list_field(spec, "schedulingGates").is_empty(),
             labels: Arc::new(labels),
             claims: parse_claims(object.str_at(&["metadata", "name"]), spec),
-            demands: Arc::new(demands),
+            constraints: Arc::new(constraints),
             overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
-            ties: Arc::new(ties),
+            inter_pod: Arc::new(inter_pod),
             images: Arc::new(container_images(spec)),
             gang: Gang::of(object),
             of_daemon_set: controller_reference(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
@@ -166,10 +165,11 @@ impl Pod {
     /// Returns a copy with a numbered name and other total requests.
     #[must_use]
     pub fn numbered_copy(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
-        let requests = Resources { milli_cpu, memory, ..self.demands.requests.clone() };
-        let demands = SchedulingConstraints { requests, nonzero: (milli_cpu, memory), ..(*self.demands).clone() };
+        let requests = Resources { milli_cpu, memory, ..self.constraints.requests.clone() };
+        let constraints =
+            SchedulingConstraints { requests, nonzero: (milli_cpu, memory), ..(*self.constraints).clone() };
         let name = Str::from(format!("{}-{number}", self.name));
-        Pod { uid: name.clone(), name, demands: Arc::new(demands), ..self.clone() }
+        Pod { uid: name.clone(), name, constraints: Arc::new(constraints), ..self.clone() }
     }
 }
 
@@ -187,7 +187,7 @@ fn parse_inter_pod_spec(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> 
     InterPodSpec {
         terms: affinity::parse_terms(spec, object.str_at(&["metadata", "namespace"])),
         spread: spread::parse_constraints(spec, labels),
-        among: NodeFilter { selected: spread::node_selection(spec), ..NodeFilter::default() },
+        node_filter: NodeFilter { selected: spread::node_selection(spec), ..NodeFilter::default() },
         owner: owner.map(|owner| (Str::from(owner.str_at(&["kind"])), Str::from(owner.str_at(&["name"])))),
     }
 }

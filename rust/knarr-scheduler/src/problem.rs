@@ -1,22 +1,17 @@
 //! Validates pods for callers without an API server. Resource requests must be quantities, and not negative.
 
-use std::fmt::{Display, Formatter};
+use std::fmt::Display;
 
 use knarr_value::{Value, quantity};
 
 use crate::pod::list_field;
 
 /// A field that cannot be used, and why, in Kubernetes' words.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {message}")]
 pub struct Problem {
     pub field: String,
     pub message: String,
-}
-
-impl Display for Problem {
-    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.field, self.message)
-    }
 }
 
 /// The first problem of a Pod object, if it has one.

@@ -25,33 +25,27 @@ pub enum Plugin {
     ImageLocality,
 }
 
-use Plugin::{
-    DefaultPreemption, DynamicResources, ImageLocality, InterPodAffinity, NodeAffinity, NodeName, NodePorts,
-    NodeResourcesBalancedAllocation, NodeResourcesFit, NodeUnschedulable, NodeVolumeLimits, PodTopologySpread,
-    TaintToleration, VolumeBinding, VolumeRestrictions, VolumeZone,
-};
-
 const COUNT: usize = 16;
 
 /// All plugins, with kube-scheduler's names and the weights of the default profile (`getDefaultPlugins`). 0: the plugin
 /// does not score.
 pub static PLUGINS: [(Plugin, &str, i64); COUNT] = [
-    (NodeUnschedulable, "NodeUnschedulable", 0),
-    (NodeName, "NodeName", 0),
-    (TaintToleration, "TaintToleration", 3),
-    (NodeAffinity, "NodeAffinity", 2),
-    (NodePorts, "NodePorts", 0),
-    (NodeResourcesFit, "NodeResourcesFit", 1),
-    (VolumeRestrictions, "VolumeRestrictions", 0),
-    (NodeVolumeLimits, "NodeVolumeLimits", 0),
-    (VolumeBinding, "VolumeBinding", 0),
-    (VolumeZone, "VolumeZone", 0),
-    (PodTopologySpread, "PodTopologySpread", 2),
-    (InterPodAffinity, "InterPodAffinity", 2),
-    (DynamicResources, "DynamicResources", 0),
-    (DefaultPreemption, "DefaultPreemption", 0),
-    (NodeResourcesBalancedAllocation, "NodeResourcesBalancedAllocation", 1),
-    (ImageLocality, "ImageLocality", 1),
+    (Plugin::NodeUnschedulable, "NodeUnschedulable", 0),
+    (Plugin::NodeName, "NodeName", 0),
+    (Plugin::TaintToleration, "TaintToleration", 3),
+    (Plugin::NodeAffinity, "NodeAffinity", 2),
+    (Plugin::NodePorts, "NodePorts", 0),
+    (Plugin::NodeResourcesFit, "NodeResourcesFit", 1),
+    (Plugin::VolumeRestrictions, "VolumeRestrictions", 0),
+    (Plugin::NodeVolumeLimits, "NodeVolumeLimits", 0),
+    (Plugin::VolumeBinding, "VolumeBinding", 0),
+    (Plugin::VolumeZone, "VolumeZone", 0),
+    (Plugin::PodTopologySpread, "PodTopologySpread", 2),
+    (Plugin::InterPodAffinity, "InterPodAffinity", 2),
+    (Plugin::DynamicResources, "DynamicResources", 0),
+    (Plugin::DefaultPreemption, "DefaultPreemption", 0),
+    (Plugin::NodeResourcesBalancedAllocation, "NodeResourcesBalancedAllocation", 1),
+    (Plugin::ImageLocality, "ImageLocality", 1),
 ];
 
 /// A profile of KubeSchedulerConfiguration.
@@ -68,9 +62,9 @@ pub struct Profile {
     /// The percentage of nodes that are examined; 0 or None: fewer in larger clusters (`percentageOfNodesToScore`).
     pub nodes_percent: Option<usize>,
     pub fit: ScoringStrategy,
-    /// Preemption compares at least this many nodes (`minCandidateNodesAbsolute`), or this percentage of all
-    /// (`minCandidateNodesPercentage`).
+    /// Preemption compares at least this many nodes (`minCandidateNodesAbsolute`).
     pub candidates_min: usize,
+    /// Preemption compares at least this percentage of the nodes (`minCandidateNodesPercentage`).
     pub candidates_percent: usize,
     /// How long a pod waits on its node until its claims are bound (`bindTimeoutSeconds`).
     pub bind_timeout_seconds: u64,
@@ -102,7 +96,7 @@ impl Default for InterPodSettings {
 /// How NodeResourcesFit scores.
 #[derive(Clone, Debug)]
 pub struct ScoringStrategy {
-    /// MostAllocated: prefers nodes with less free.
+    /// True for MostAllocated, which prefers fuller nodes; false for LeastAllocated.
     pub most: bool,
     /// The weights of the resources.
     pub cpu: i64,

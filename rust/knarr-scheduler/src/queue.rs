@@ -61,7 +61,7 @@ struct QueuedPod {
 pub struct Queue {
     waiting: HashMap<Key, QueuedPod>,
     active: BTreeMap<Position, Key>,
-    /// These two are ordered by time and sequence number.
+    /// Ordered by time and sequence number, like `parked`.
     backing_off: BTreeMap<(Instant, u64), Key>,
     parked: BTreeMap<(Instant, u64), Key>,
     /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.
@@ -72,17 +72,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn len(&self) -> usize {
-        self.waiting.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
-    /// Pods ready to be tried.
-    pub fn ready_count(&self) -> usize {
-        self.active.len()
+    pub fn has_ready_pods(&self) -> bool {
+        !self.active.is_empty()
     }
 
     /// How many pods are ready, backing off, and parked.
@@ -90,7 +81,7 @@ impl Queue {
         [self.active.len(), self.backing_off.len(), self.parked.len()]
     }
 
-    /// Adds a pod, or records the change of a waiting one; `changed`: whether fields that affect scheduling changed.
+    /// Adds or updates a pod. `changed` says whether a field that affects scheduling has changed.
     pub fn put(&mut self, key: &Key, uid: &Str, priority: i64, changed: bool) {
         if let Some(waiting) = self.waiting.get(key) {
             if waiting.uid == *uid {
@@ -301,7 +292,7 @@ mod tests {
         queue.put(&pod, &Str::from("u2"), 0, false);
         assert_eq!(queue.next(Instant(0)), Some(pod.clone()));
         queue.remove(&pod);
-        assert!(queue.is_empty() && queue.wakes_at().is_none());
+        assert!(queue.waiting.is_empty() && queue.wakes_at().is_none());
     }
 
     #[test]

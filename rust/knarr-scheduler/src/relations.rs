@@ -41,9 +41,9 @@ pub enum CountedPods {
     /// The pods that match all of these selectors.
     Selected(Arc<[PodSelector]>),
     /// The pods of a namespace that match the selector, except terminating pods.
-    Living(Str, LabelSelector),
+    NotTerminating(Str, LabelSelector),
     /// The pods that have this term in their spec.
-    Having(AffinityTerm),
+    WithTerm(AffinityTerm),
 }
 
 /// What a tally counts, and where.
@@ -53,18 +53,18 @@ pub struct TallyDefinition {
     pub topology: Str,
     /// Each node with the topology's label is a domain.
     pub by_node: bool,
-    pub among: NodeFilter,
+    pub node_filter: NodeFilter,
     pub skew: Option<Skew>,
 }
 
 impl TallyDefinition {
     /// Defines a tally of the pods that have this term, grouped by its topology key.
     pub fn for_term(term: AffinityTerm) -> Self {
-        TallyDefinition::by_topology(term.topology.clone(), CountedPods::Having(term))
+        TallyDefinition::by_topology(term.topology.clone(), CountedPods::WithTerm(term))
     }
 
     pub fn by_topology(topology: Str, pods: CountedPods) -> Self {
-        TallyDefinition { pods, topology, by_node: false, among: NodeFilter::default(), skew: None }
+        TallyDefinition { pods, topology, by_node: false, node_filter: NodeFilter::default(), skew: None }
     }
 }
 
@@ -108,12 +108,14 @@ impl CountedPods {
     fn includes_family(&self, family: &FamilyKey, of: &[(Str, Str)]) -> bool {
         let labels = &*family.labels;
         match self {
-            CountedPods::Selected(all) => all.iter().all(|who| who.selects(&family.namespace, of, labels)),
+            CountedPods::Selected(all) => {
+                all.iter().all(|pod_selector| pod_selector.selects(&family.namespace, of, labels))
+            }
             // kube-scheduler counts no pods for a selector that matches all.
-            CountedPods::Living(namespace, selector) => {
+            CountedPods::NotTerminating(namespace, selector) => {
                 *namespace == family.namespace && !selector.is_everything() && selector.matches(labels)
             }
-            CountedPods::Having(term) => family.ties.terms.contains(term),
+            CountedPods::WithTerm(term) => family.inter_pod.terms.contains(term),
         }
     }
 }
@@ -123,7 +125,7 @@ impl CountedPods {
 pub struct Preferences {
     /// Tallies for affinity scoring, each with its weight per counted pod.
     pub weighted: Vec<(i64, TallyId)>,
-    pub even: Vec<SoftConstraint>,
+    pub soft_spread: Vec<SoftConstraint>,
     /// Nodes without one of the topology labels are not scored.
     pub all_labels: bool,
 }
@@ -135,14 +137,14 @@ type CacheKey = (RulesVersion, Arc<Profile>);
 struct Family {
     pod: Arc<FamilyKey>,
     /// Pod counts for each node: `[not terminating, terminating]`.
-    places: HashMap<u32, [u32; 2]>,
-    feeds: Vec<TallyId>,
+    pods_per_node: HashMap<u32, [u32; 2]>,
+    counted_by: Vec<TallyId>,
     rules: Option<(CacheKey, Arc<Rules>)>,
     preferences: Option<(CacheKey, Arc<Preferences>)>,
     members: usize,
 }
 
-/// Rules for a family stay valid while this is the same.
+/// The version of the inputs of a family's rules. Cached rules are valid until it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RulesVersion {
     version: u64,
@@ -157,17 +159,17 @@ struct RulesVersion {
 pub struct FamilyKey {
     pub namespace: Str,
     pub labels: Arc<Labels>,
-    pub ties: Arc<InterPodSpec>,
+    pub inter_pod: Arc<InterPodSpec>,
 }
 
-/// The families, tallies and terms of one namespace, or those that concern several.
+/// The families, tallies and affinity terms of one namespace.
 #[derive(Clone, Debug, Default)]
 struct NamespaceState {
     labels: Labels,
     families: HashSet<FamilyId>,
     tallies: Vec<TallyId>,
     /// The terms of pods that exclude or prefer pods here, and the number of families with them.
-    carried: HashMap<AffinityTerm, usize>,
+    term_counts: HashMap<AffinityTerm, usize>,
     /// Selectors of Services and of the controllers of pods, by kind and name, and the number of their last change.
     selectors: HashMap<Str, HashMap<Str, (u64, LabelSelector)>>,
     /// The value of `selector_changes` when a Service's selector last changed.
@@ -209,24 +211,24 @@ pub struct Relations {
 impl Relations {
     /// Adds a pod to its family, and returns the family.
     pub fn join_family(&mut self, pod: &Pod) -> FamilyId {
-        let (namespace, labels, ties) = (pod.namespace.clone(), pod.labels.clone(), pod.ties.clone());
-        let identity = FamilyKey { namespace, labels, ties };
+        let (namespace, labels, inter_pod) = (pod.namespace.clone(), pod.labels.clone(), pod.inter_pod.clone());
+        let identity = FamilyKey { namespace, labels, inter_pod };
         if let Some(id) = self.by_identity.get(&identity) {
             self.families[*id].members += 1;
             return *id;
         }
         let pod = Arc::new(identity);
-        let (places, feeds) = (HashMap::default(), Vec::new());
-        let family = Family { pod: pod.clone(), places, feeds, rules: None, preferences: None, members: 1 };
+        let (pods_per_node, counted_by) = (HashMap::default(), Vec::new());
+        let family = Family { pod: pod.clone(), pods_per_node, counted_by, rules: None, preferences: None, members: 1 };
         let id = self.free.pop().unwrap_or(self.families.len());
         if id == self.families.len() {
             self.families.push(family);
         } else {
             self.families[id] = family;
         }
-        for term in &pod.ties.terms {
-            let carried = &mut self.namespace_state(term.who.only_namespace()).carried;
-            let families = carried.entry(term.clone()).or_default();
+        for term in &pod.inter_pod.terms {
+            let term_counts = &mut self.namespace_state(term.pod_selector.only_namespace()).term_counts;
+            let families = term_counts.entry(term.clone()).or_default();
             *families += 1;
             if *families == 1 {
                 self.version += 1;
@@ -235,7 +237,7 @@ impl Relations {
         let space = self.spaces.entry(pod.namespace.clone()).or_default();
         space.families.insert(id);
         let concerned: Vec<TallyId> = space.tallies.iter().chain(&self.anywhere.tallies).copied().collect();
-        let having = pod.ties.terms.iter().map(|term| TallyDefinition::for_term(term.clone()));
+        let having = pod.inter_pod.terms.iter().map(|term| TallyDefinition::for_term(term.clone()));
         let own: Vec<TallyId> = having.filter_map(|having| self.by_definition.get(&having).copied()).collect();
         concerned.into_iter().chain(own).for_each(|tally| self.link_if_matching(id, tally));
         self.by_identity.insert(pod, id);
@@ -249,17 +251,17 @@ impl Relations {
             return;
         }
         let family = &mut self.families[id];
-        family.places = HashMap::default();
-        let (pod, feeds) = (family.pod.clone(), std::mem::take(&mut family.feeds));
-        for tally in feeds {
+        family.pods_per_node = HashMap::default();
+        let (pod, counted_by) = (family.pod.clone(), std::mem::take(&mut family.counted_by));
+        for tally in counted_by {
             self.tallies[tally].families.remove(&id);
         }
-        for term in &pod.ties.terms {
-            let carried = &mut self.namespace_state(term.who.only_namespace()).carried;
-            if let Some(families) = carried.get_mut(term) {
+        for term in &pod.inter_pod.terms {
+            let term_counts = &mut self.namespace_state(term.pod_selector.only_namespace()).term_counts;
+            if let Some(families) = term_counts.get_mut(term) {
                 *families -= 1;
                 if *families == 0 {
-                    carried.remove(term);
+                    term_counts.remove(term);
                     self.version += 1;
                 }
             }
@@ -275,16 +277,16 @@ impl Relations {
     pub fn count_pod(&mut self, nodes: &Nodes, id: FamilyId, at: Ordinal, deleting: bool, sign: i64) {
         let family = &mut self.families[id];
         if !self.is_simulating {
-            let place = family.places.entry(at.0).or_default();
+            let place = family.pods_per_node.entry(at.0).or_default();
             let count = &mut place[usize::from(deleting)];
             *count = count.saturating_add_signed(sign as i32);
             if *place == [0, 0] {
-                family.places.remove(&at.0);
+                family.pods_per_node.remove(&at.0);
             }
         }
-        for tally in &family.feeds {
+        for tally in &family.counted_by {
             let tally = &mut self.tallies[*tally].tally;
-            if tally.living && deleting {
+            if tally.skips_terminating && deleting {
                 continue;
             }
             if tally.is_current(nodes) {
@@ -302,7 +304,7 @@ impl Relations {
     fn rules_version(&self, id: FamilyId) -> RulesVersion {
         let pod = &self.families[id].pod;
         let space = self.spaces.get(&pod.namespace);
-        let owner = pod.ties.owner.as_ref().and_then(|(kind, name)| space?.selectors.get(kind)?.get(name));
+        let owner = pod.inter_pod.owner.as_ref().and_then(|(kind, name)| space?.selectors.get(kind)?.get(name));
         let services = space.map_or(0, |space| space.services);
         RulesVersion { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
     }
@@ -317,23 +319,23 @@ impl Relations {
         if let Some(id) = self.by_definition.get(&definition) {
             return *id;
         }
-        let TallyDefinition { topology, by_node, among, skew, pods } = definition.clone();
+        let TallyDefinition { topology, by_node, node_filter, skew, pods } = definition.clone();
         let column = self.columns.iter().position(|column| column.has_key(&topology, by_node));
         let column = column.unwrap_or_else(|| {
             self.columns.push(Column::new(topology, by_node));
             self.columns.len() - 1
         });
         let id = self.tallies.len();
-        let tally = Tally::new(column, among, skew, matches!(pods, CountedPods::Living(..)));
+        let tally = Tally::new(column, node_filter, skew, matches!(pods, CountedPods::NotTerminating(..)));
         let definition = Arc::new(definition);
         self.tallies.push(TallyEntry { tally, definition: definition.clone(), families: HashSet::default() });
         self.by_definition.insert(definition, id);
         let namespace = match &pods {
-            CountedPods::Living(namespace, _) => Some(namespace),
-            CountedPods::Selected(who) => who.iter().find_map(PodSelector::only_namespace),
-            CountedPods::Having(_) => None,
+            CountedPods::NotTerminating(namespace, _) => Some(namespace),
+            CountedPods::Selected(pod_selector) => pod_selector.iter().find_map(PodSelector::only_namespace),
+            CountedPods::WithTerm(_) => None,
         };
-        if !matches!(pods, CountedPods::Having(_)) {
+        if !matches!(pods, CountedPods::WithTerm(_)) {
             self.namespace_state(namespace).tallies.push(id);
         }
         let families: Vec<FamilyId> = match namespace {
@@ -350,7 +352,7 @@ impl Relations {
         let pod = &self.families[family].pod;
         let labels = self.spaces.get(&pod.namespace).map_or(&[][..], |space| &space.labels[..]);
         if counted.definition.pods.includes_family(pod, labels) && counted.families.insert(family) {
-            self.families[family].feeds.push(id);
+            self.families[family].counted_by.push(id);
         }
     }
 
@@ -358,9 +360,10 @@ impl Relations {
     pub fn matching_terms(&mut self, pod: &FamilyKey, roles: fn(TermKind) -> bool) -> Vec<(TermKind, TallyId)> {
         let space = self.spaces.get(&pod.namespace);
         let labels = space.map_or(&[][..], |space| &space.labels[..]);
-        let here = space.into_iter().flat_map(|space| space.carried.keys());
-        let all = here.chain(self.anywhere.carried.keys());
-        let matching = all.filter(|term| roles(term.role) && term.who.selects(&pod.namespace, labels, &pod.labels));
+        let here = space.into_iter().flat_map(|space| space.term_counts.keys());
+        let all = here.chain(self.anywhere.term_counts.keys());
+        let matching =
+            all.filter(|term| roles(term.role) && term.pod_selector.selects(&pod.namespace, labels, &pod.labels));
         let matching: Vec<AffinityTerm> = matching.cloned().collect();
         matching.into_iter().map(|term| (term.role, self.tally_of(TallyDefinition::for_term(term)))).collect()
     }
@@ -408,7 +411,7 @@ impl Relations {
         }
     }
 
-    /// A number that stays the same while no tally of the rules changes.
+    /// Counts the changes of the tallies that the rules read.
     pub fn change_count(&self, rules: &Rules) -> u64 {
         rules.tallies().map(|tally| self.tallies[tally].tally.changes).fold(0, u64::wrapping_add)
     }
@@ -434,9 +437,10 @@ impl Relations {
         }
         let column = &mut self.columns[tally.column];
         column.sync_with_nodes(nodes);
-        let (all, living) = (&self.families, tally.living);
-        let places = families.iter().flat_map(|family| all[*family].places.iter());
-        let pods = places.map(|(node, [stay, go])| (*node, i64::from(*stay) + if living { 0 } else { i64::from(*go) }));
+        let (all, skips_terminating) = (&self.families, tally.skips_terminating);
+        let pods_per_node = families.iter().flat_map(|family| all[*family].pods_per_node.iter());
+        let pods = pods_per_node
+            .map(|(node, [stay, go])| (*node, i64::from(*stay) + if skips_terminating { 0 } else { i64::from(*go) }));
         tally.rebuild(nodes, column, pods);
     }
 
@@ -453,7 +457,7 @@ impl Relations {
             self.woken.extend(counted.tally.waiting);
         }
         self.by_definition.clear();
-        self.families.iter_mut().for_each(|family| family.feeds.clear());
+        self.families.iter_mut().for_each(|family| family.counted_by.clear());
         self.spaces.values_mut().for_each(|space| space.tallies.clear());
         self.anywhere.tallies.clear();
         self.version += 1;

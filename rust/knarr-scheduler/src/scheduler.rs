@@ -28,7 +28,7 @@ use crate::volumes::{Reservation, Volumes};
 use claims::Binding;
 pub use explanation::{Explanation, NodeResult};
 use place::Scratch;
-use preempt::{Nomination, PreemptionResult};
+use preempt::Nomination;
 
 /// The scheduler's configuration.
 #[derive(Clone, Debug)]
@@ -52,6 +52,12 @@ pub struct Assignment {
     pub node: Str,
 }
 
+impl Assignment {
+    fn new(pod: &Pod, node: &Str) -> Self {
+        Self { namespace: pod.namespace.clone(), name: pod.name.clone(), uid: pod.uid.clone(), node: node.clone() }
+    }
+}
+
 /// A pod that fits on no node. `message` counts the nodes per reason, in kube-scheduler's format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unschedulable {
@@ -59,10 +65,17 @@ pub struct Unschedulable {
     pub name: Str,
     pub uid: Str,
     pub message: String,
-    /// The nominated node. Some with an empty name: it is no longer nominated; None: no change.
+    /// The new nominated node. An empty name clears the nomination, and None leaves it unchanged.
     pub nominated: Option<Str>,
     /// The pods to evict for it.
     pub victims: Vec<Assignment>,
+}
+
+impl Unschedulable {
+    fn new(pod: &Pod, message: String) -> Self {
+        let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
+        Self { namespace, name, uid, message, nominated: None, victims: Vec::new() }
+    }
 }
 
 /// A node was chosen for a pod with claims that have no volume yet. The reservations must be written, and the pod
@@ -80,7 +93,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// A gang did not become complete in time. Its pods that run must be evicted, because others may need their nodes.
+/// The running pods of a gang that stayed incomplete for too long. They must be evicted to free their nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GangRelease {
     pub pods: Vec<Assignment>,
@@ -104,15 +117,15 @@ pub struct Scheduler {
     state: State,
     pub(crate) queue: Queue,
     pods: HashMap<Key, Entry>,
-    demands: Interner<SchedulingConstraints>,
+    constraints: Interner<SchedulingConstraints>,
     labels: Interner<Vec<(Str, Str)>>,
-    ties: Interner<InterPodSpec>,
+    inter_pod: Interner<InterPodSpec>,
     images: Interner<Vec<Str>>,
     budgets: Budgets,
     /// Unbound pods that have resources reserved on a nominated node.
     nominated: BTreeMap<Key, Nomination>,
     /// The nominated pods by priority.
-    ranks: BTreeSet<(i64, Key)>,
+    nominated_by_priority: BTreeSet<(i64, Key)>,
     gangs: Gangs,
     /// Pods with a node whose claims are not bound yet.
     binding: HashMap<Key, Binding>,
@@ -128,11 +141,10 @@ pub struct Scheduler {
     /// Counts changes that may allow a pod that did not fit before: changed nodes, deleted pods.
     openings: u64,
     /// Pods on unknown nodes, by node name. They are counted once their node appears.
-    absent: BTreeMap<Str, BTreeSet<Key>>,
+    on_unknown_nodes: HashMap<Str, BTreeSet<Key>>,
     scratch: Scratch,
-    /// A pod whose decision must be explained, and the explanation.
-    watched: Option<Key>,
-    account: Option<Explanation>,
+    pod_to_explain: Option<Key>,
+    explanation: Option<Explanation>,
 }
 
 /// A pod, and the node that it is bound to or was assigned to. Its resources are counted there while the node is known.
@@ -150,13 +162,13 @@ impl Scheduler {
             state: State::default(),
             queue: Queue::default(),
             pods: HashMap::default(),
-            demands: Interner::default(),
+            constraints: Interner::default(),
             labels: Interner::default(),
-            ties: Interner::default(),
+            inter_pod: Interner::default(),
             images: Interner::default(),
             budgets: Budgets::default(),
             nominated: BTreeMap::new(),
-            ranks: BTreeSet::new(),
+            nominated_by_priority: BTreeSet::new(),
             gangs: Gangs::default(),
             binding: HashMap::default(),
             claims_changed: false,
@@ -165,20 +177,15 @@ impl Scheduler {
             rng,
             start: 0,
             openings: 0,
-            absent: BTreeMap::new(),
+            on_unknown_nodes: HashMap::default(),
             scratch: Scratch::default(),
-            watched: None,
-            account: None,
+            pod_to_explain: None,
+            explanation: None,
         }
     }
 
     pub fn nodes(&self) -> &Nodes {
         &self.state.nodes
-    }
-
-    /// The number of pods that wait for a node.
-    pub fn waiting_count(&self) -> usize {
-        self.queue.len()
     }
 
     /// The numbers of ready, backing-off and parked pods.
@@ -188,8 +195,8 @@ impl Scheduler {
 
     /// When `schedule` may next have something to do; Some(now or earlier) if pods are ready.
     pub fn wakes_at(&self) -> Option<Instant> {
-        let settles = self.claims_changed && !self.binding.is_empty();
-        if settles || self.capacity_grew || self.queue.ready_count() > 0 {
+        let checks_bindings = self.claims_changed && !self.binding.is_empty();
+        if checks_bindings || self.capacity_grew || self.queue.has_ready_pods() {
             return Some(Instant(0));
         }
         [self.queue.wakes_at(), self.gangs.wakes_at(), self.binding_due].into_iter().flatten().min()
@@ -205,20 +212,20 @@ impl Scheduler {
                 self.reapply_nominations(name);
             }
             self.claims_changed = true;
-            self.release_parked();
+            self.retry_unschedulable();
         }
     }
 
     /// Removes a node. Its pods stay known, and are counted again if it returns.
     pub fn remove_node(&mut self, name: &str) {
         let Some(at) = self.state.nodes.ordinal(name) else { return };
-        for (_, key) in std::mem::take(&mut self.state.nodes.residents[at.index()]) {
+        for (_, key) in std::mem::take(&mut self.state.nodes.pods_on_node[at.index()]) {
             let Some(entry) = self.pods.get(&key) else { continue };
             self.state.add_pod_load(at, &entry.pod, -1);
-            self.absent.entry(name.into()).or_default().insert(key);
+            self.on_unknown_nodes.entry(name.into()).or_default().insert(key);
         }
         for nomination in self.nominated.values_mut().filter(|each| each.at == Some(at)) {
-            self.state.nodes.add_load(at, &nomination.pod.demands, -1);
+            self.state.nodes.add_load(at, &nomination.pod.constraints, -1);
             nomination.at = None;
         }
         self.state.nodes.remove(name);
@@ -230,7 +237,7 @@ impl Scheduler {
     pub fn change_volumes(&mut self, change: impl FnOnce(&mut Volumes)) {
         change(&mut self.state.volumes);
         self.claims_changed = true;
-        self.release_parked();
+        self.retry_unschedulable();
     }
 
     /// Adds or updates a PodDisruptionBudget, or removes it if `object` is None.
@@ -263,9 +270,9 @@ impl Scheduler {
 
     /// Adds or updates a parsed pod.
     pub fn put(&mut self, mut pod: Pod) {
-        pod.demands = self.demands.intern(pod.demands);
+        pod.constraints = self.constraints.intern(pod.constraints);
         pod.labels = self.labels.intern(pod.labels);
-        pod.ties = self.ties.intern(pod.ties);
+        pod.inter_pod = self.inter_pod.intern(pod.inter_pod);
         pod.images = self.images.intern(pod.images);
         pod.family = self.state.relations.join_family(&pod);
         let key = key_of(&pod.namespace, &pod.name);
@@ -274,12 +281,12 @@ impl Scheduler {
         let same = before.as_ref().filter(|before| before.pod.uid == pod.uid);
         let changed = same.is_none_or(|before| {
             let (before, now) = (&before.pod, &pod);
-            (&before.demands, before.family, before.gated, &before.gang)
-                != (&now.demands, now.family, now.gated, &now.gang)
+            (&before.constraints, before.family, before.gated, &before.gang)
+                != (&now.constraints, now.family, now.gated, &now.gang)
         });
         // The pod is assumed if it was assigned here, but its object has no binding yet.
         let assumed =
-            same.filter(|before| before.pod.node.is_empty() && before.pod.demands == pod.demands && !pod.gated);
+            same.filter(|before| before.pod.node.is_empty() && before.pod.constraints == pod.constraints && !pod.gated);
         let assumed = assumed.and_then(|before| before.placed_on.clone());
         let node = if pod.node.is_empty() { assumed } else { Some(pod.node.clone()) };
         let node = node.filter(|_| !pod.ended);
@@ -297,7 +304,7 @@ impl Scheduler {
                 self.add_to_node(node, &key, &pod);
             }
             if left.is_some() && (changed || left != node) {
-                self.release_parked();
+                self.retry_unschedulable();
             }
         }
         self.gangs.update_pod(&key, before.as_ref().map(|before| &*before.pod), Some(&pod));
@@ -333,7 +340,7 @@ impl Scheduler {
         self.clear_nomination(&key);
         if let Some(node) = &entry.placed_on {
             self.remove_from_node(node, &key, &entry.pod);
-            self.release_parked();
+            self.retry_unschedulable();
         }
         self.state.relations.leave_family(entry.pod.family);
     }
@@ -349,8 +356,8 @@ impl Scheduler {
         let pod = entry.pod.clone();
         let node = entry.placed_on.clone();
         self.requeue(&key, now);
-        if let Some(together) = binding.and_then(|binding| binding.together) {
-            self.requeue_gang(&together, now);
+        if let Some(gang_binding) = binding.and_then(|binding| binding.gang_binding) {
+            self.requeue_gang(&gang_binding, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
             self.add_nomination(&key, node, pod); // others of its gang may be bound already
         }
@@ -364,14 +371,15 @@ impl Scheduler {
         let placed_on = entry.placed_on.take();
         if let Some(node) = placed_on {
             self.remove_from_node(&node, key, &pod);
-            self.release_parked();
+            self.retry_unschedulable();
         }
         self.queue.requeue(key, &pod.uid, pod.priority, now);
     }
 
-    /// Retries all parked pods. Called when a decision could not be carried out.
+    /// Retries all parked pods. Called when room may have become free, or a decision could not be carried out.
     pub fn retry_unschedulable(&mut self) {
-        self.release_parked();
+        self.openings += 1;
+        self.queue.release_parked();
     }
 
     /// Try up to `limit` waiting pods, in order.
@@ -395,11 +403,8 @@ impl Scheduler {
         }
         while outcomes.len() < limit {
             let Some(key) = self.queue.next(now) else { break };
-            let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) else {
-                self.queue.remove(&key);
-                continue;
-            };
-            let Some(profile) = self.profile_of(&pod) else {
+            let pod = self.pods.get(&key).map(|entry| entry.pod.clone());
+            let Some((profile, pod)) = pod.and_then(|pod| Some((self.profile_of(&pod)?, pod))) else {
                 self.queue.remove(&key);
                 continue;
             };
@@ -414,19 +419,19 @@ impl Scheduler {
             let lower = self.nominations_below(pod.priority);
             self.add_nominated_load(&lower, -1);
             let first = own.as_ref().and_then(|own| own.at);
-            let plain = own.is_none() && lower.is_empty();
+            let is_cacheable = own.is_none() && lower.is_empty();
             let placed = match self.build_request(&pod) {
                 Ok(request) => {
-                    let plain = plain && !request.has_own_constraints();
-                    let found = self.place(&request, pod.priority, first, plain);
-                    if self.watched.as_ref() == Some(&key) {
+                    let is_cacheable = is_cacheable && !request.has_own_constraints();
+                    let found = self.place(&request, pod.priority, first, is_cacheable);
+                    if self.pod_to_explain.as_ref() == Some(&key) {
                         self.record_explanation(&request, &found);
                     }
                     match found {
                         Ok(at) => Ok((at, self.reserve_volumes(&request.unbound, at))),
                         Err(message) => {
                             self.state.relations.await_change(&request.rules, &key);
-                            Err(self.preempt(own.as_ref(), &pod, Some(&request), message, plain))
+                            Err(self.preempt(own.as_ref(), &pod, Some(&request), message, is_cacheable))
                         }
                     }
                 }
@@ -439,15 +444,13 @@ impl Scheduler {
                     self.requeue_woken_pods();
                     outcomes.push(self.assign(key, &pod, at, reservations, None, now));
                 }
-                Err(PreemptionResult { message, nominated, victims }) => {
+                Err(why) => {
                     self.queue.record_failure(&key, now);
-                    match nominated.clone().or(own.map(|own| own.node)) {
-                        Some(node) if node.is_empty() => self.release_parked(), // what was reserved for it is free
+                    match why.nominated.clone().or(own.map(|own| own.node)) {
+                        Some(node) if node.is_empty() => self.retry_unschedulable(), // what was reserved for it is free
                         Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}
                     }
-                    let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
-                    let why = Unschedulable { namespace, name, uid, message, nominated, victims };
                     outcomes.push(Outcome::Unschedulable(why));
                 }
             }
@@ -456,7 +459,7 @@ impl Scheduler {
         outcomes
     }
 
-    /// Counts a pod on its node.
+    /// Adds a pod's load to its chosen node, before the binding is written.
     fn assume(&mut self, key: &Key, pod: &Pod, at: Ordinal) {
         self.state.add_pod_load(at, pod, 1);
         self.state.nodes.add_pod(at, pod.priority, key);
@@ -479,7 +482,7 @@ impl Scheduler {
         let mut request = Request {
             profile: self.profiles.iter().position(|(each, _)| Arc::ptr_eq(each, profile)).unwrap_or(0),
             family: pod.family,
-            demands: pod.demands.clone(),
+            constraints: pod.constraints.clone(),
             rules: relations.rules(profile, nodes, pod.family),
             images: pod.images.clone(),
             opinions: pod.opinions.clone(),
@@ -490,9 +493,10 @@ impl Scheduler {
         }
         let needs = volumes.requirements_of(pod, profile.is_enabled(Plugin::VolumeZone));
         let needs = needs.map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
-        let demands = SchedulingConstraints { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
-        request.demands = Arc::new(demands);
-        request.attaches = needs.attaches;
+        let constraints =
+            SchedulingConstraints { volumes: needs.affinities, zones: needs.zones, ..(*pod.constraints).clone() };
+        request.constraints = Arc::new(constraints);
+        request.to_attach = needs.to_attach;
         request.exclusive = needs.exclusive;
         request.unbound = needs.unbound;
         Ok(request)
@@ -503,7 +507,7 @@ impl Scheduler {
             self.state.add_pod_load(at, pod, 1);
             self.state.nodes.add_pod(at, pod.priority, key);
         } else {
-            self.absent.entry(node.clone()).or_default().insert(key.clone());
+            self.on_unknown_nodes.entry(node.clone()).or_default().insert(key.clone());
         }
     }
 
@@ -511,26 +515,21 @@ impl Scheduler {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.add_pod_load(at, pod, -1);
             self.state.nodes.remove_pod(at, key);
-        } else if let Some(keys) = self.absent.get_mut(node) {
+        } else if let Some(keys) = self.on_unknown_nodes.get_mut(node) {
             keys.remove(key);
             if keys.is_empty() {
-                self.absent.remove(node);
+                self.on_unknown_nodes.remove(node);
             }
         }
     }
 
     /// Adds the already known pods of a new node to its load.
     fn add_known_pods_to_node(&mut self, name: &str) {
-        for key in self.absent.remove(name).unwrap_or_default() {
+        for key in self.on_unknown_nodes.remove(name).unwrap_or_default() {
             if let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) {
                 self.add_to_node(&name.into(), &key, &pod);
             }
         }
-    }
-
-    fn release_parked(&mut self) {
-        self.openings += 1;
-        self.queue.release_parked();
     }
 
     /// Requeues the pods that waited for other pods to be placed.

@@ -9,7 +9,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Formatter};
 
 use knarr_base::{Instant, SeededRng};
 use knarr_value::{Str, Value};
@@ -45,16 +44,11 @@ pub struct Decisions {
     pub evicted: Vec<Assignment>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there are two pods named {namespace}/{name}")]
 pub struct DuplicatePod {
     pub namespace: Str,
     pub name: Str,
-}
-
-impl Display for DuplicatePod {
-    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        write!(f, "there are two pods named {}/{}", self.namespace, self.name)
-    }
 }
 
 impl Snapshot {
@@ -95,7 +89,7 @@ impl Snapshot {
         self.clear_history();
         if subject == WatchedKind::Pod {
             let pod = self.default_scheduler_name(Pod::of(object));
-            self.remove_waiting(&pod.namespace, &pod.name);
+            self.waiting.retain(|other| other.namespace != pod.namespace || other.name != pod.name);
             if pod.node.is_empty() && !pod.ended {
                 self.scheduler.remove_pod(&pod.namespace, &pod.name);
                 self.waiting.push(pod);
@@ -162,10 +156,6 @@ impl Snapshot {
         pod
     }
 
-    fn remove_waiting(&mut self, namespace: &str, name: &str) {
-        self.waiting.retain(|pod| pod.namespace != namespace || pod.name != name);
-    }
-
     fn clear_history(&mut self) {
         self.origin = None;
         self.decided.clear();
@@ -183,8 +173,8 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
         }
         scheduler.put(pod.clone());
     }
-    let (mut now, mut goes_on) = (Instant(0), true);
-    while std::mem::take(&mut goes_on) {
+    let (mut now, mut made_progress) = (Instant(0), true);
+    while std::mem::take(&mut made_progress) {
         loop {
             // One at a time, so that each decision takes account of the evictions before it.
             let outcomes = scheduler.schedule(now, 1);
@@ -192,7 +182,7 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
                 break;
             }
             for outcome in outcomes {
-                goes_on |= record_outcome(scheduler, &position, &mut decisions, outcome);
+                made_progress |= record_outcome(scheduler, &position, &mut decisions, outcome);
             }
         }
         now = Instant(now.0.saturating_add(PAUSE_NS));

@@ -27,11 +27,11 @@ pub struct Request {
     /// The position of the pod's profile.
     pub profile: usize,
     pub family: FamilyId,
-    pub demands: Arc<SchedulingConstraints>,
+    pub constraints: Arc<SchedulingConstraints>,
     pub rules: Arc<Rules>,
     pub images: Arc<Vec<Str>>,
     /// Volumes that must be attached to the node.
-    pub attaches: Vec<Attachment>,
+    pub to_attach: Vec<Attachment>,
     /// Claims that no other pod may use.
     pub exclusive: Vec<ClaimName>,
     /// Unbound claims, whose volumes are chosen together with the node.
@@ -42,19 +42,19 @@ pub struct Request {
 impl Request {
     /// Whether volumes or external plugins affect this pod. Its result then cannot be cached for its class.
     pub fn has_own_constraints(&self) -> bool {
-        !self.attaches.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
+        !self.to_attach.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
     }
 
     /// The first external plugin that rejects the node.
     pub fn rejecting_plugin(&self, at: Ordinal) -> Option<&PluginResult> {
-        self.opinions.as_ref()?.iter().find(|opinion| !opinion.admits(at))
+        self.opinions.as_ref()?.iter().find(|result| !result.admits(at))
     }
 }
 
 impl State {
     /// Adds a pod to a node (`sign` 1) or removes it (-1).
     pub fn add_pod_load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
-        self.nodes.add_load(at, &pod.demands, sign);
+        self.nodes.add_load(at, &pod.constraints, sign);
         self.relations.count_pod(&self.nodes, pod.family, at, pod.deleting, sign);
         if !pod.claims.is_empty() {
             self.volumes.attachments.count_pod_claims(&self.nodes.name[at.index()], pod, sign);

@@ -44,10 +44,9 @@ pub struct Skew {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub column: usize,
-    among: NodeFilter,
+    node_filter: NodeFilter,
     skew: Option<Skew>,
-    /// Pods that are being deleted do not count.
-    pub living: bool,
+    pub skips_terminating: bool,
     /// The nodes whose pods are counted; None means all nodes.
     eligible: Option<FixedBitSet>,
     counts: Vec<i64>,
@@ -67,11 +66,11 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(column: usize, among: NodeFilter, skew: Option<Skew>, living: bool) -> Self {
-        Tally { column, among, skew, living, version: u64::MAX, ..Tally::default() }
+    pub fn new(column: usize, node_filter: NodeFilter, skew: Option<Skew>, skips_terminating: bool) -> Self {
+        Tally { column, node_filter, skew, skips_terminating, version: u64::MAX, ..Tally::default() }
     }
 
-    /// The nodes have not changed since the tally was made.
+    /// Whether the nodes are unchanged since the last rebuild.
     pub fn is_current(&self, nodes: &Nodes) -> bool {
         self.version == nodes.version()
     }
@@ -80,9 +79,9 @@ impl Tally {
     pub fn rebuild(&mut self, nodes: &Nodes, column: &Column, pods: impl Iterator<Item = (u32, i64)>) {
         self.counts.clear();
         self.counts.resize(column.members.len(), 0);
-        self.eligible = (!self.among.matches_all_nodes()).then(|| {
+        self.eligible = (!self.node_filter.matches_all_nodes()).then(|| {
             let mut eligible = FixedBitSet::with_capacity(nodes.column_len());
-            eligible.extend(nodes.live.ones().filter(|at| self.among.contains(nodes, *at)));
+            eligible.extend(nodes.live.ones().filter(|at| self.node_filter.contains(nodes, *at)));
             eligible
         });
         self.total = 0;

@@ -16,7 +16,7 @@ use crate::pod::label;
 pub const NO_DOMAIN: u32 = u32::MAX;
 
 /// The nodes by the value of one label.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Column {
     key: Str,
     /// Each node with the label is a domain of its own, whatever the value.
@@ -31,8 +31,7 @@ pub struct Column {
 
 impl Column {
     pub fn new(key: Str, by_node: bool) -> Self {
-        let (domain, members, labelled) = (Vec::new(), Vec::new(), FixedBitSet::new());
-        Column { key, by_node, domain, members, labelled, version: u64::MAX }
+        Column { key, by_node, version: u64::MAX, ..Column::default() }
     }
 
     pub fn has_key(&self, key: &str, by_node: bool) -> bool {

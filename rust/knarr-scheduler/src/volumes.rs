@@ -32,13 +32,13 @@ const READ_WRITE_ONCE_POD: &str = "ReadWriteOncePod";
 /// The requirements of a pod's claims on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeRequirements {
-    pub reaches: Vec<VolumeAffinity>,
+    pub affinities: Vec<VolumeAffinity>,
     /// Unbound claims, in the order in which their volumes are chosen.
     pub unbound: Vec<ClaimName>,
     /// The zones and regions of the volumes: (label, values).
     pub zones: Vec<(Str, Vec<Str>)>,
     /// The volumes that must be attached to the node.
-    pub attaches: Vec<Attachment>,
+    pub to_attach: Vec<Attachment>,
     /// The claims that only one pod at a time may use.
     pub exclusive: Vec<ClaimName>,
 }
@@ -51,13 +51,13 @@ pub struct Volumes {
     /// The volumes that any claim may take.
     free: Index,
     /// The volumes that name a claim, or are reserved for it.
-    held: HashMap<ClaimName, BTreeSet<Str>>,
+    prebound: HashMap<ClaimName, BTreeSet<Str>>,
     classes: HashMap<Str, Class>,
     /// The CSI drivers that publish their capacity.
     publishing: HashSet<Str>,
     /// CSIStorageCapacities by `namespace/name`.
     capacities: HashMap<Str, Capacity>,
-    room: Index,
+    capacity_index: Index,
     pub attachments: Attachments,
 }
 
@@ -82,7 +82,7 @@ impl Volumes {
     fn add_volume(&mut self, volume: Volume) {
         let name = volume.id.name.clone();
         if let Some(holder) = volume.effective_claim_ref() {
-            self.held.entry(holder.claim.clone()).or_default().insert(name.clone());
+            self.prebound.entry(holder.claim.clone()).or_default().insert(name.clone());
         } else if volume.available {
             self.free.insert(&volume.class, volume.terms.as_deref(), &(volume.storage, name.clone()));
         }
@@ -93,8 +93,8 @@ impl Volumes {
         let (name, volume) = self.volumes.remove_entry(name)?;
         match volume.effective_claim_ref() {
             Some(holder) => {
-                if self.held.get_mut(&holder.claim).is_some_and(|names| names.remove(&name) && names.is_empty()) {
-                    self.held.remove(&holder.claim);
+                if self.prebound.get_mut(&holder.claim).is_some_and(|names| names.remove(&name) && names.is_empty()) {
+                    self.prebound.remove(&holder.claim);
                 }
             }
             None => self.free.remove(&volume.class, volume.terms.as_deref(), &(volume.storage, name)),
@@ -124,18 +124,17 @@ impl Volumes {
         let key = Str::from(format!("{namespace}/{name}"));
         let before = self.capacities.remove(&key);
         if let Some(Capacity { class, terms, limit }) = &before {
-            self.room.remove(class, terms.as_deref(), &(*limit, key.clone()));
+            self.capacity_index.remove(class, terms.as_deref(), &(*limit, key.clone()));
         }
         let Some(now) = object.and_then(Capacity::of) else { return false };
-        self.room.insert(&now.class, now.terms.as_deref(), &(now.limit, key.clone()));
+        self.capacity_index.insert(&now.class, now.terms.as_deref(), &(now.limit, key.clone()));
         let grew = before.is_none_or(|was| was.limit < now.limit || was.class != now.class || was.terms != now.terms);
         self.capacities.insert(key, now);
         grew
     }
 
-    /// The requirements of the pod's claims on its node. zoned: the plugin VolumeZone is enabled. Errors: why no node is
-    /// suitable now, in kube-scheduler's words.
-    pub fn requirements_of(&self, pod: &Pod, zoned: bool) -> Result<VolumeRequirements, String> {
+    /// Collects what the pod's claims require of a node. Fails with kube-scheduler's message if no node can fit yet.
+    pub fn requirements_of(&self, pod: &Pod, checks_zones: bool) -> Result<VolumeRequirements, String> {
         let claims = self.usable_claims(pod)?;
         let waits = |claim: &Claim| claim.volume.is_empty() && self.classes.get(&claim.class).is_some_and(|c| c.waits);
         if claims.iter().any(|claim| !claim.bound && !waits(claim)) {
@@ -147,16 +146,16 @@ impl Volumes {
             if claim.modes.iter().any(|mode| mode == READ_WRITE_ONCE_POD) {
                 needs.exclusive.push(key.clone());
             }
-            needs.attaches.extend(self.attachment(&key));
+            needs.to_attach.extend(self.attachment(&key));
             if !claim.bound {
                 needs.unbound.push(key);
             } else if let Some(volume) = self.volumes.get(&claim.volume) {
-                needs.reaches.extend(volume.terms.clone().map(VolumeAffinity::Terms));
+                needs.affinities.extend(volume.terms.clone().map(VolumeAffinity::Terms));
                 needs.zones.extend(volume.zones.iter().cloned());
-            } else if zoned && !used.ephemeral {
+            } else if checks_zones && !used.ephemeral {
                 return Err(format!("persistentvolume {:?} not found", claim.volume));
             } else {
-                needs.reaches.push(VolumeAffinity::Missing);
+                needs.affinities.push(VolumeAffinity::Missing);
             }
         }
         // Claims with a selected node are the most restrictive and come first. Then smaller claims come first, as in

@@ -171,14 +171,14 @@ fn fits(nodes: &Nodes, placed: &Placed, pod: &Pod, at: u8) -> bool {
         let own = pod.apart.iter().any(|term| term.selects(pod.namespace, other) && same(*node, term.by_zone));
         own || other.apart.iter().any(|term| term.selects(other.namespace, pod) && same(*node, term.by_zone))
     });
-    let even = pod.spread.iter().filter(|each| !each.soft).all(|each| {
+    let soft_spread = pod.spread.iter().filter(|each| !each.soft).all(|each| {
         let counts = spread_counts(nodes, placed, pod, each);
         let lowest = if (counts.len() as i64) < each.domains_min { 0 } else { *counts.values().min().unwrap_or(&0) };
         domain(nodes, at, each.by_zone).is_some_and(|domain| {
             counts.get(&domain).unwrap_or(&0) + i64::from(each.app == pod.app) - lowest <= each.max_skew
         })
     });
-    admits(&nodes[&at], pod) && (near || first) && !clash && even
+    admits(&nodes[&at], pod) && (near || first) && !clash && soft_spread
 }
 
 /// Feasible nodes with the scores of both plugins, each with weight 1 and 1000.
@@ -223,14 +223,14 @@ fn plain(nodes: &Nodes, placed: &Placed, pod: &Pod) -> BTreeMap<String, i64> {
     };
     let spreads: Vec<Option<i64>> = feasible.iter().map(|at| scored(*at).then(|| spread(*at))).collect();
     let (least, most) = (spreads.iter().flatten().min(), spreads.iter().flatten().max());
-    let even = |score: Option<i64>| match (score, least, most) {
+    let soft_spread = |score: Option<i64>| match (score, least, most) {
         _ if soft.is_empty() => 0,
         (Some(_), _, Some(0)) => 100,
         (Some(score), Some(least), Some(most)) => 100 * (most + least - score) / most,
         _ => 0,
     };
     let near = |sum: i64| if high > low { (100.0 * ((sum - low) as f64 / (high - low) as f64)) as i64 } else { 0 };
-    let scores = sums.iter().zip(&spreads).map(|(sum, score)| even(*score) + 1000 * near(*sum));
+    let scores = sums.iter().zip(&spreads).map(|(sum, score)| soft_spread(*score) + 1000 * near(*sum));
     feasible.iter().map(|at| format!("n{at}")).zip(scores).collect()
 }
 

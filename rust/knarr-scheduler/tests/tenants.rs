@@ -91,6 +91,6 @@ fn host_ports_conflict_by_protocol_and_address_until_their_pod_is_gone() {
         assert_eq!(schedule(&mut scheduler, 0, 2)[1].contains("free ports"), conflicts, "{first:?} {second:?}");
         scheduler.remove_pod("a", "0");
         schedule(&mut scheduler, 60, 1);
-        assert_eq!(scheduler.waiting_count(), 0);
+        assert_eq!(scheduler.queue_lengths(), [0; 3]);
     }
 }

@@ -390,7 +390,7 @@ fn a_gang_reserves_volumes_for_all_members_or_for_none() {
     assert_eq!(world.disk("v2", "b", "1Gi").disk("v3", "c", "1Gi").round(), ["p chose b x=v2", "q chose c y=v3"]);
     assert_eq!(world.bind("x", "v2").round(), NOTHING);
     assert_eq!(world.delete("v3").round().len(), 1, "only q has failed");
-    assert_eq!(world.scheduler.waiting_count(), 2, "both are tried again");
+    assert_eq!(world.scheduler.queue_lengths().iter().sum::<usize>(), 2, "both are tried again");
 }
 
 #[test]

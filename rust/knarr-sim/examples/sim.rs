@@ -41,9 +41,9 @@ fn main() -> ExitCode {
             let ended = if one { run_group_verbose(seed, members) } else { run_group(seed, members, GroupBug::None) };
             ended.map(|report| sum += report)
         };
-        if let Err(words) = ended {
+        if let Err(description) = ended {
             failures += 1;
-            println!("{words}");
+            println!("{description}");
         }
         if (seed + 1 - seeds.start) % 100 == 0 {
             println!("seeds {}..={seed}: {failures} failed", seeds.start);

@@ -18,12 +18,21 @@ struct FileData {
     dirty: BTreeSet<usize>,
 }
 
+impl FileData {
+    fn persist_sector(&mut self, sector: usize) {
+        let range = sector * SECTOR_BYTES..((sector + 1) * SECTOR_BYTES).min(self.now.len());
+        self.synced.resize(self.synced.len().max(range.end), 0);
+        self.synced[range.clone()].copy_from_slice(&self.now[range]);
+    }
+}
+
 enum DirOp {
     Link(String, usize),
     Rename(String, String),
     Unlink(String),
 }
 
+#[derive(Default)]
 struct Inner {
     data: Vec<FileData>,
     names: BTreeMap<String, usize>,
@@ -67,22 +76,7 @@ impl SimDisk {
     /// An empty disk.
     #[must_use]
     pub fn new(rng: SeededRng) -> Self {
-        let inner = Arc::new(Mutex::new(Inner {
-            data: Vec::new(),
-            names: BTreeMap::new(),
-            synced_names: BTreeMap::new(),
-            pending: Vec::new(),
-            rng,
-            operations: 0,
-            fails_at: None,
-            off: false,
-            incarnation: 0,
-            lying_sync: false,
-            full: false,
-            sync_ms: 0,
-            spent_ms: 0,
-        }));
-        Self { inner, incarnation: None }
+        Self { inner: Arc::new(Mutex::new(Inner { rng, ..Inner::default() })), incarnation: None }
     }
 
     /// A handle for one process. It stops working when that process ends.
@@ -163,23 +157,17 @@ impl SimDisk {
 
     /// Simulates a power loss and reboot, which keep a random part of the unsynced data.
     pub fn power_cycle(&self) {
+        self.restart_process();
         let inner = &mut *self.inner.lock();
         // Some power losses keep nothing, some everything, most a mixture.
         let keep = [0.0, 1.0, 0.5, 0.1, 0.9][inner.rng.below(5) as usize];
         for data in inner.data.iter_mut().filter(|data| !data.dirty.is_empty() || data.now.len() != data.synced.len()) {
-            let grown = data.now.len();
-            let mut kept = data.synced.clone();
             for sector in std::mem::take(&mut data.dirty) {
                 if inner.rng.chance(keep) {
-                    let range = sector * SECTOR_BYTES..((sector + 1) * SECTOR_BYTES).min(grown);
-                    if kept.len() < range.end {
-                        kept.resize(range.end, 0);
-                    }
-                    kept[range.clone()].copy_from_slice(&data.now[range]);
+                    data.persist_sector(sector);
                 }
             }
-            data.synced.clone_from(&kept);
-            data.now = kept;
+            data.now.clone_from(&data.synced);
         }
         let mut names = inner.synced_names.clone();
         for operation in std::mem::take(&mut inner.pending) {
@@ -187,24 +175,13 @@ impl SimDisk {
                 continue;
             }
             match operation {
-                DirOp::Link(name, id) => {
-                    names.insert(name, id);
-                }
-                DirOp::Rename(from, to) => {
-                    if let Some(id) = names.remove(&from) {
-                        names.insert(to, id);
-                    }
-                }
-                DirOp::Unlink(name) => {
-                    names.remove(&name);
-                }
-            }
+                DirOp::Link(name, id) => names.insert(name, id),
+                DirOp::Rename(from, to) => names.remove(&from).and_then(|id| names.insert(to, id)),
+                DirOp::Unlink(name) => names.remove(&name),
+            };
         }
         inner.synced_names.clone_from(&names);
         inner.names = names;
-        inner.off = false;
-        inner.incarnation += 1;
-        inner.fails_at = None;
     }
 
     /// Flips one bit on the disk.
@@ -282,11 +259,7 @@ impl File for SimFile {
         if !inner.lying_sync {
             let data = &mut inner.data[self.id];
             for sector in std::mem::take(&mut data.dirty) {
-                let range = sector * SECTOR_BYTES..((sector + 1) * SECTOR_BYTES).min(data.now.len());
-                if data.synced.len() < range.end {
-                    data.synced.resize(range.end, 0);
-                }
-                data.synced[range.clone()].copy_from_slice(&data.now[range]);
+                data.persist_sector(sector);
             }
         }
         Ok(())

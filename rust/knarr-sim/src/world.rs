@@ -7,7 +7,7 @@ use bytes::Bytes;
 use knarr_base::net::NullNet;
 use knarr_base::rng::mix;
 use knarr_base::{Disk, DiskErrorKind, Revision, Rng, SeededRng};
-use knarr_raft::{LogOptions, Snapshot, SnapshotWriter};
+use knarr_raft::{LogOptions, Snapshot};
 use knarr_replica::{FatalError, OpenError, Options, Replica};
 use knarr_store::{Command, KeySpace, Machine, Op, SnapshotPin, Txn, encode_command};
 
@@ -18,7 +18,6 @@ use crate::model::{Effect, Model};
 /// A reintroduced bug, to check that the simulation finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// No bug is injected.
     None,
     /// The disk reports syncs that it did not do.
     LyingSync,
@@ -64,8 +63,8 @@ enum StopReason {
 }
 
 impl From<String> for StopReason {
-    fn from(words: String) -> Self {
-        Self::Broken(words)
+    fn from(description: String) -> Self {
+        Self::Broken(description)
     }
 }
 
@@ -78,9 +77,9 @@ pub fn run(seed: u64) -> Result<Report, String> {
 pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
     let mut world = World::new(seed, bug);
     let lives = 3 + world.rng.below(6);
-    for life in 0..lives {
+    for incarnation in 0..lives {
         // The last process does not lose power: the store must start and serve.
-        if life + 1 < lives {
+        if incarnation + 1 < lives {
             // The failure comes early, so that it hits the start as often as normal work.
             let within = if world.rng.chance(0.3) { 12 } else { 150 };
             let after = 1 + world.rng.below(within);
@@ -89,17 +88,21 @@ pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
         match world.run_process() {
             Ok(()) => world.disk.cancel_failure(),
             Err(StopReason::PowerLost) => {
-                if life + 1 == lives {
+                if incarnation + 1 == lives {
                     return Err(format!("seed {seed}: no power loss was planned, but it does not serve"));
                 }
                 world.report.losses += 1;
                 // Sometimes kill only the process. Unsynced data then survives, but may be lost later.
                 if world.rng.chance(0.2) { world.disk.restart_process() } else { world.disk.power_cycle() }
             }
-            Err(StopReason::Broken(words)) => return Err(format!("seed {seed}, life {life}: {words}")),
+            Err(StopReason::Broken(description)) => {
+                return Err(format!("seed {seed}, life {incarnation}: {description}"));
+            }
         }
         if world.rng.chance(0.3) {
-            world.check_bit_flip_detected().map_err(|words| format!("seed {seed}, after life {life}: {words}"))?;
+            world
+                .check_bit_flip_detected()
+                .map_err(|description| format!("seed {seed}, after life {incarnation}: {description}"))?;
         }
     }
     world.report.revisions = world.model.revision().0;
@@ -108,22 +111,21 @@ pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
     Ok(world.report)
 }
 
-/// The first process of `seed` loses power in disk operation `at`, counted from 1; the next one in its operation
-/// `again`, while it recovers or works; the third keeps power and must serve. Returns whether the first process reached
-/// that operation. Errors: an invariant is violated; the message says which.
+/// Cuts the power in disk operation `at` (from 1) of the first process, and in operation `again` of the second. The
+/// third process must serve. Returns whether the first reached `at`; fails if an invariant is violated.
 pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, String> {
     let mut world = World::new(seed, Bug::None);
-    for (life, after) in [Some(at), Some(again), None].into_iter().enumerate() {
+    for (incarnation, after) in [Some(at), Some(again), None].into_iter().enumerate() {
         if let Some(after) = after {
             world.disk.fail_after(after);
         }
         match (world.run_process(), after) {
-            (Ok(()), Some(_)) if life == 0 => return Ok(false),
+            (Ok(()), Some(_)) if incarnation == 0 => return Ok(false),
             (Ok(()), _) => world.disk.cancel_failure(),
             (Err(StopReason::PowerLost), Some(_)) => world.disk.power_cycle(),
             (Err(StopReason::PowerLost), None) => return Err(format!("seed {seed}, {at}, {again}: it does not serve")),
-            (Err(StopReason::Broken(words)), _) => {
-                return Err(format!("seed {seed}, {at}, {again}, life {life}: {words}"));
+            (Err(StopReason::Broken(description)), _) => {
+                return Err(format!("seed {seed}, {at}, {again}, life {incarnation}: {description}"));
             }
         }
     }
@@ -152,8 +154,8 @@ impl World {
 
     /// Runs one process: opens the store, checks it, and writes for a while.
     fn run_process(&mut self) -> Result<(), StopReason> {
-        let mut up = self.open().map_err(stop_for_open_error)?;
-        let machine = up.replica.machine().clone();
+        let mut process = self.open().map_err(stop_for_open_error)?;
+        let machine = process.replica.machine().clone();
         let recovered = machine.revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
         self.model.truncate(recovered);
@@ -161,7 +163,7 @@ impl World {
         self.check_against_model(&machine)?;
         self.add_to_trace(recovered.0);
         for _ in 0..5 + self.rng.below(40) {
-            self.step(&mut up)?;
+            self.step(&mut process)?;
         }
         self.check_against_model(&machine)
     }
@@ -188,13 +190,13 @@ impl World {
         Ok(())
     }
 
-    fn step(&mut self, up: &mut Process) -> Result<(), StopReason> {
-        let machine = up.replica.machine().clone();
+    fn step(&mut self, process: &mut Process) -> Result<(), StopReason> {
+        let machine = process.replica.machine().clone();
         let mut proposed = 0;
         for _ in 0..1 + self.rng.below(8) {
             let command = self.random_command(&machine);
             let encoded = encode_command(&command).map_err(|error| error.to_string())?;
-            if up.replica.submit(encoded, Some(())) {
+            if process.replica.submit(encoded, Some(())) {
                 return Err(StopReason::Broken("some kilobytes are too much for one sync".to_owned()));
             }
             proposed += 1;
@@ -202,7 +204,7 @@ impl World {
         if self.bug == Bug::EarlyAnswer {
             self.model.acknowledged = self.model.revision();
         }
-        let output = up.replica.process_ready(&mut NullNet).map_err(stop_for_fatal_error)?;
+        let output = process.replica.process_ready(&mut NullNet).map_err(stop_for_fatal_error)?;
         if output.answers.len() != proposed || output.answers.iter().any(|(_, answer)| answer.is_err()) {
             return Err(StopReason::Broken("a store that leads itself does not answer, or refuses".to_owned()));
         }
@@ -215,24 +217,20 @@ impl World {
                 let settled = machine.revision(KeySpace::Cluster);
                 machine.maintain(|_| settled);
             }
-            1 => up.replica.group().spare_segment_job()().map_err(|error| stop_for_disk_error(&error))?,
-            2 if up.snapshot.is_none() => up.snapshot = up.replica.begin_snapshot(true),
-            3 => self.write_snapshot(up)?,
+            1 => process.replica.group().spare_segment_job()().map_err(|error| stop_for_disk_error(&error))?,
+            2 if process.snapshot.is_none() => process.snapshot = process.replica.begin_snapshot(true),
+            3 => self.write_snapshot(process)?,
             _ => {}
         }
         Ok(())
     }
 
     /// Writes the snapshot that was started some steps ago.
-    fn write_snapshot(&mut self, up: &mut Process) -> Result<(), StopReason> {
-        let Some((snapshot, pin)) = up.snapshot.take() else { return Ok(()) };
-        let mut writer = SnapshotWriter::new(&self.disk, &snapshot).map_err(|error| stop_for_disk_error(&error))?;
-        up.replica
-            .machine()
-            .write_pages(&pin, |page| writer.write_page(&page))
-            .map_err(|error| stop_for_disk_error(&error))?;
-        let bytes = writer.finish().map_err(|error| stop_for_disk_error(&error))?;
-        up.replica.end_snapshot(&snapshot, pin, Some(bytes)).map_err(stop_for_fatal_error)?;
+    fn write_snapshot(&mut self, process: &mut Process) -> Result<(), StopReason> {
+        let Some((snapshot, pin)) = process.snapshot.take() else { return Ok(()) };
+        let written = knarr_replica::write_snapshot(&self.disk, process.replica.machine(), &snapshot, &pin);
+        let bytes = written.map_err(|error| stop_for_disk_error(&error))?;
+        process.replica.end_snapshot(&snapshot, pin, Some(bytes)).map_err(stop_for_fatal_error)?;
         self.report.snapshots += 1;
         Ok(())
     }
@@ -282,12 +280,12 @@ impl World {
     fn check_bit_flip_detected(&mut self) -> Result<(), String> {
         // First let it start once, so that torn data is cleared and everything on the disk is synced.
         self.disk.cancel_failure();
-        let Ok(up) = self.open() else { return Err("it does not come up with its power on".to_owned()) };
-        let recovered = up.replica.machine().revision(KeySpace::Cluster);
+        let Ok(process) = self.open() else { return Err("it does not come up with its power on".to_owned()) };
+        let recovered = process.replica.machine().revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
         self.model.truncate(recovered);
         self.model.acknowledged = recovered;
-        drop(up);
+        drop(process);
         let names = self.disk.list().map_err(|error| error.to_string())?;
         let newest = names.iter().rfind(|name| name.starts_with("snap-") && name.ends_with(".snap")).cloned();
         let targets: Vec<String> =

@@ -9,7 +9,7 @@ fn live(members: u64, seeds: std::ops::Range<u64>) -> GroupReport {
     for seed in seeds {
         match run_group(seed, members, GroupBug::None) {
             Ok(report) => sum += report,
-            Err(words) => panic!("{words}"),
+            Err(description) => panic!("{description}"),
         }
     }
     println!("{members} members: {sum:?}");
@@ -21,7 +21,7 @@ fn three_members_outlive_every_fault() {
     let sum = live(3, 0..120);
     // Check that faults happened: a run without faults proves nothing.
     assert!(sum.ends > 500 && sum.terms > 200 && sum.snapshots > 100 && sum.changes > 100, "{sum:?}");
-    assert!(sum.writes > 20_000 && sum.reads > 20_000 && sum.heard > 50_000, "{sum:?}");
+    assert!(sum.writes > 20_000 && sum.reads > 20_000 && sum.watched_revisions > 50_000, "{sum:?}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn nothing_acknowledged_is_lost_in_thousands_of_lives() {
                 flips += report.flips;
                 snapshots += report.snapshots;
             }
-            Err(words) => panic!("{words}"),
+            Err(description) => panic!("{description}"),
         }
     }
     println!("{losses} power losses, {flips} flips refused, {snapshots} snapshots");
@@ -30,7 +30,7 @@ fn power_is_lost_at_every_point() {
             match run_losing_power_at(seed, at, 1 + at % 17) {
                 Ok(true) => points += 1,
                 Ok(false) => break,
-                Err(words) => panic!("{words}"),
+                Err(description) => panic!("{description}"),
             }
         }
     }

@@ -18,16 +18,25 @@ const VERSION: u8 = 1;
 /// One change of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// A transaction.
     Txn(Txn),
     /// Drops history up to and including a revision. Ignored if that is already done; limited to the current revision.
-    Compact { space: KeySpace, revision: Revision },
+    Compact {
+        space: KeySpace,
+        revision: Revision,
+    },
     /// Creates a lease of `seconds`. Keys of all spaces can be attached to it.
-    LeaseGrant { lease: u64, seconds: i64 },
+    LeaseGrant {
+        lease: u64,
+        seconds: i64,
+    },
     /// Ends a lease: its keys are deleted, with one revision per space.
-    LeaseRevoke { lease: u64 },
+    LeaseRevoke {
+        lease: u64,
+    },
     /// From now on the log may contain entries that require this feature level. It never decreases.
-    Level { level: u32 },
+    Level {
+        level: u32,
+    },
 }
 
 /// Identifies a proposal by its proposer and number. It is applied once, however often it is repeated.
@@ -35,8 +44,7 @@ pub enum Command {
 pub struct ProposalId {
     /// The proposer.
     pub member: MemberId,
-    /// The incarnation of the proposer's process. It is greater than all before, so a restarted proposer can start at 1
-    /// again.
+    /// Increases with each restart of the proposer, so that its sequence numbers can start at 1 again.
     pub incarnation: u64,
     /// The number of the proposal within the incarnation.
     pub sequence: u64,
@@ -289,8 +297,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch. `floor`: the proposer knows the outcome of all its proposals below this number, so they need not
-    /// be remembered.
+    /// Creates an empty batch. The proposer knows the outcome of all proposals below `floor`.
     #[must_use]
     pub fn new(member: MemberId, incarnation: u64, floor: u64) -> Self {
         let mut data = vec![VERSION];

@@ -28,7 +28,6 @@ const MAINTENANCE_STEP: usize = 64;
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandOutcome {
-    /// A transaction ran.
     Txn(TxnOutcome),
     /// A compaction, or the grant or revocation of a lease, is done.
     Done,
@@ -86,37 +85,37 @@ impl Machine {
     /// Entries must be passed in order, each once, which is checked. All sinks have received the changes when this
     /// returns. Errors: the entry cannot be decoded; then nothing has changed, and nothing more can be applied.
     pub fn apply(&self, index: LogIndex, term: Term, data: Bytes) -> Result<Vec<ProposalResult>, Malformed> {
-        let mut books = self.apply_state.lock();
-        assert_eq!(index.0, books.applied.0 + 1, "entries are applied in order");
+        let mut state = self.apply_state.lock();
+        assert_eq!(index.0, state.applied.0 + 1, "entries are applied in order");
         if data.is_empty() {
-            books.applied = index;
+            state.applied = index;
             return Ok(Vec::new());
         }
         let batch = decode_batch(data)?;
         let mut answers = Vec::with_capacity(batch.commands.len());
         for (sequence, command) in batch.commands {
-            if !books.record_proposal(batch.member, batch.incarnation, batch.floor, sequence) {
+            if !state.record_proposal(batch.member, batch.incarnation, batch.floor, sequence) {
                 knarr_base::marks::hit("store.proposal.repeated");
                 continue;
             }
             let id = ProposalId { member: batch.member, incarnation: batch.incarnation, sequence };
-            answers.push((id, self.execute(&mut books, term, command)));
+            answers.push((id, self.execute(&mut state, term, command)));
         }
-        books.applied = index;
+        state.applied = index;
         Ok(answers)
     }
 
-    fn execute(&self, books: &mut ApplyState, term: Term, command: Command) -> Result<CommandOutcome, StoreError> {
+    fn execute(&self, state: &mut ApplyState, term: Term, command: Command) -> Result<CommandOutcome, StoreError> {
         match command {
             Command::Txn(txn) => {
                 let of_another = |compare: &Compare| matches!(compare, Compare::Term { term: of } if *of != term);
                 if txn.compare.iter().any(of_another) {
                     return Err(StoreError::Superseded { term });
                 }
-                self.transact(books, &txn).map(CommandOutcome::Txn)
+                self.transact(state, &txn).map(CommandOutcome::Txn)
             }
             Command::Level { level } => {
-                books.level = books.level.max(level);
+                state.level = state.level.max(level);
                 Ok(CommandOutcome::Done)
             }
             Command::Compact { space, revision } => {
@@ -124,36 +123,36 @@ impl Machine {
                 Ok(CommandOutcome::Done)
             }
             Command::LeaseGrant { lease, seconds } => {
-                if books.leases.contains_key(&lease) || lease == 0 {
+                if state.leases.contains_key(&lease) || lease == 0 {
                     return Err(StoreError::LeaseExists { lease });
                 }
-                if books.leases.len() >= STORE_LEASES_MAX {
+                if state.leases.len() >= STORE_LEASES_MAX {
                     return Err(StoreError::QuotaExceeded);
                 }
-                books.leases.insert(lease, Lease { seconds, keys: BTreeSet::new() });
+                state.leases.insert(lease, Lease { seconds, keys: BTreeSet::new() });
                 Ok(CommandOutcome::Done)
             }
             Command::LeaseRevoke { lease } => {
-                let ended = books.leases.get(&lease).cloned().ok_or(StoreError::LeaseNotFound { lease })?;
+                let ended = state.leases.get(&lease).cloned().ok_or(StoreError::LeaseNotFound { lease })?;
                 for space in KeySpace::ALL {
                     let delete = |key: &Bytes| Op::Delete { from: key.clone(), to: None };
                     let then: Vec<Op> =
                         ended.keys.iter().filter(|(of, _)| *of == space).map(|(_, key)| delete(key)).collect();
                     if !then.is_empty() {
-                        self.transact(books, &Txn { space, compare: Vec::new(), then, otherwise: Vec::new() })?;
+                        self.transact(state, &Txn { space, compare: Vec::new(), then, otherwise: Vec::new() })?;
                     }
                 }
-                books.leases.remove(&lease);
+                state.leases.remove(&lease);
                 Ok(CommandOutcome::Done)
             }
         }
     }
 
-    fn transact(&self, books: &mut ApplyState, txn: &Txn) -> Result<TxnOutcome, StoreError> {
+    fn transact(&self, state: &mut ApplyState, txn: &Txn) -> Result<TxnOutcome, StoreError> {
         for op in txn.then.iter().chain(&txn.otherwise) {
             if let Op::Put { lease, .. } = op
                 && *lease != 0
-                && !books.leases.contains_key(lease)
+                && !state.leases.contains_key(lease)
             {
                 return Err(StoreError::LeaseNotFound { lease: *lease });
             }
@@ -164,7 +163,7 @@ impl Machine {
             (applied, space.revision)
         };
         for change in &applied.changes {
-            books.update_lease_keys(txn.space, change);
+            state.update_lease_keys(txn.space, change);
         }
         if !applied.changes.is_empty() {
             self.notify_sinks(txn.space, revision, &applied.changes);
@@ -187,8 +186,8 @@ impl Machine {
     /// Whether a proposal was applied. Only those that its proposer still waits for are remembered.
     #[must_use]
     pub fn has_applied(&self, id: ProposalId) -> bool {
-        let books = self.apply_state.lock();
-        let proposer = books.proposers.get(&id.member).filter(|proposer| proposer.incarnation == id.incarnation);
+        let state = self.apply_state.lock();
+        let proposer = state.proposers.get(&id.member).filter(|proposer| proposer.incarnation == id.incarnation);
         proposer.is_some_and(|proposer| proposer.applied.contains(&id.sequence))
     }
 
@@ -204,7 +203,7 @@ impl Machine {
     /// Returns false if some of those changes are compacted. The caller must then restart the sinks.
     #[must_use]
     pub fn replace(&self, newer: Self) -> bool {
-        let mut books = self.apply_state.lock();
+        let mut state = self.apply_state.lock();
         let sinks = self.sinks.read();
         let mut complete = true;
         for space in KeySpace::ALL {
@@ -219,18 +218,17 @@ impl Machine {
                 Err(_) => complete = false,
             }
         }
-        *books = newer.apply_state.into_inner();
+        *state = newer.apply_state.into_inner();
         complete || sinks.is_empty()
     }
 
     /// Passes all changes from now on to `sink`.
     pub fn subscribe(&self, sink: Arc<dyn Sink>) {
         // Hold the apply lock, so that the new sink never sees part of an entry.
-        let _books = self.apply_state.lock();
+        let _state = self.apply_state.lock();
         self.sinks.write().push(sink);
     }
 
-    /// The current revision of a space.
     #[must_use]
     pub fn revision(&self, space: KeySpace) -> Revision {
         self.space(space).read().revision
@@ -242,7 +240,6 @@ impl Machine {
         self.space(space).read().compacted
     }
 
-    /// Sizes of a space.
     #[must_use]
     pub fn usage(&self, space: KeySpace) -> Usage {
         self.space(space).read().usage
@@ -384,16 +381,16 @@ impl Machine {
     /// applied index, and is updated with each change.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let books = self.apply_state.lock();
-        self.combine_digests(&books, |space| space.digest)
+        let state = self.apply_state.lock();
+        self.combine_digests(&state, |space| space.digest)
     }
 
     /// Recomputes the digest from the index. It differs from [`Machine::digest`] if memory was damaged. This blocks
     /// writers (50 ns a key and 0.1 ns a byte), so it is for tests and rare audits.
     #[must_use]
     pub fn recompute_digest(&self) -> u64 {
-        let books = self.apply_state.lock();
-        self.combine_digests(&books, |space| {
+        let state = self.apply_state.lock();
+        self.combine_digests(&state, |space| {
             let live = space.index.iter().filter_map(|(key, chain)| Some(record_hash(key, chain.live()?)));
             live.fold(0, u64::wrapping_add)
         })
@@ -415,15 +412,15 @@ impl Machine {
         walk.ok().map(|_| sum == digest)
     }
 
-    pub(crate) fn combine_digests(&self, books: &ApplyState, of: impl Fn(&Space) -> u64) -> u64 {
-        let mut hash = mix(books.applied.0 ^ u64::from(books.level) << 48);
+    pub(crate) fn combine_digests(&self, state: &ApplyState, of: impl Fn(&Space) -> u64) -> u64 {
+        let mut hash = mix(state.applied.0 ^ u64::from(state.level) << 48);
         for space in &self.spaces {
             let space = space.read();
             for number in [space.revision.0, space.compacted.0, of(&space)] {
                 hash = mix(hash ^ number);
             }
         }
-        books.leases.iter().fold(hash, |hash, (id, lease)| {
+        state.leases.iter().fold(hash, |hash, (id, lease)| {
             mix(mix(hash ^ id) ^ lease.seconds.unsigned_abs() ^ lease.keys.len() as u64)
         })
     }

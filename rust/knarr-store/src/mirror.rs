@@ -37,7 +37,7 @@ impl Machine {
     /// nothing has changed in this space, so that they know the revision.
     pub fn mirror_revision(&self, space: KeySpace, revision: Revision, changed: Vec<MirroredChange>) {
         // Hold the apply lock, so that no sink is added in the middle of a revision.
-        let _books = self.apply_state.lock();
+        let _state = self.apply_state.lock();
         let changes: Vec<Change> = {
             let mut space = self.space(space).write();
             assert!(revision > space.revision, "revisions are followed in order");
@@ -49,8 +49,8 @@ impl Machine {
 
     /// Makes snapshots of this state unreadable for versions below a feature level.
     pub fn require_level(&self, level: u32) {
-        let mut books = self.apply_state.lock();
-        books.level = books.level.max(level);
+        let mut state = self.apply_state.lock();
+        state.level = state.level.max(level);
     }
 
     /// Drops history up to and including `revision`; [`Machine::maintain`] frees its memory.

@@ -26,8 +26,7 @@ use crate::space::{CHANGE_BYTES, Space, record_hash};
 use crate::types::{KeySpace, LEVEL_PACKED, Lease, Record, Usage};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
-/// The most memory that is reserved for the size that a page claims. A page holds all versions of a key, so it can be
-/// larger: then its buffer grows with what is really unpacked.
+/// The largest buffer that is preallocated for a page's claimed size. Larger pages are decompressed as a stream.
 const PAGE_RESERVED_BYTES_MAX: usize = 64 << 20;
 
 const HEAD: u8 = 0;
@@ -66,10 +65,10 @@ impl Machine {
     /// Pins the current state. Only one pin is possible at a time.
     #[must_use]
     pub fn pin(&self) -> SnapshotPin {
-        let books = self.apply_state.lock();
-        let digest = self.combine_digests(&books, |space| space.digest);
+        let state = self.apply_state.lock();
+        let digest = self.combine_digests(&state, |space| space.digest);
         let mut head = vec![HEAD];
-        put_varint(&mut head, books.applied.0);
+        put_varint(&mut head, state.applied.0);
         let mut revisions = Vec::new();
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();
@@ -79,13 +78,13 @@ impl Machine {
             put_varint(&mut head, guard.revision.0);
             put_varint(&mut head, guard.compacted.0);
         }
-        put_varint(&mut head, books.leases.len() as u64);
-        for (id, lease) in &books.leases {
+        put_varint(&mut head, state.leases.len() as u64);
+        for (id, lease) in &state.leases {
             put_varint(&mut head, *id);
             put_varint(&mut head, lease.seconds.unsigned_abs());
         }
-        put_varint(&mut head, books.proposers.len() as u64);
-        for (member, proposer) in &books.proposers {
+        put_varint(&mut head, state.proposers.len() as u64);
+        for (member, proposer) in &state.proposers {
             put_varint(&mut head, member.0);
             put_varint(&mut head, proposer.incarnation);
             put_varint(&mut head, proposer.floor);
@@ -94,8 +93,8 @@ impl Machine {
                 put_varint(&mut head, *sequence);
             }
         }
-        put_varint(&mut head, u64::from(books.level));
-        SnapshotPin { index: books.applied, revisions, head, digest, packed: books.level >= LEVEL_PACKED }
+        put_varint(&mut head, u64::from(state.level));
+        SnapshotPin { index: state.applied, revisions, head, digest, packed: state.level >= LEVEL_PACKED }
     }
 
     /// Allows history to be dropped again.
@@ -183,13 +182,12 @@ impl Machine {
         (page, last)
     }
 
-    /// Restores the machine from its pages. Most of the time goes into unpacking them, which `spread` may do on several
-    /// threads.
+    /// Restores the machine from its pages. `run_jobs` may unpack them in parallel, which takes most of the time.
     ///
     /// Errors: the pages were not written by [`Machine::write_pages`].
-    pub fn restore(pages: &[Bytes], spread: JobRunner) -> Result<Self, Malformed> {
+    pub fn restore(pages: &[Bytes], run_jobs: JobRunner) -> Result<Self, Malformed> {
         let contents: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
-        spread(pages.len(), &|number| {
+        run_jobs(pages.len(), &|number| {
             contents[number].get_or_init(|| unpack_page(&pages[number]));
         });
         let machine = Self::new();
@@ -213,8 +211,8 @@ impl Machine {
     }
 
     fn restore_head(&self, reader: &mut Reader) -> Result<(), Malformed> {
-        let mut books = self.apply_state.lock();
-        books.applied = LogIndex(reader.read_counter()?);
+        let mut state = self.apply_state.lock();
+        state.applied = LogIndex(reader.read_counter()?);
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();
             guard.revision = Revision(reader.read_counter()?);
@@ -225,7 +223,7 @@ impl Machine {
         for _ in 0..reader.read_count()? {
             let id = reader.varint()?;
             let seconds = i64::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: lease"))?;
-            books.leases.insert(id, Lease { seconds, keys: BTreeSet::new() });
+            state.leases.insert(id, Lease { seconds, keys: BTreeSet::new() });
         }
         for _ in 0..reader.read_count()? {
             let member = MemberId(reader.varint()?);
@@ -234,24 +232,24 @@ impl Machine {
             for _ in 0..reader.read_count()? {
                 applied.insert(reader.varint()?);
             }
-            books.proposers.insert(member, Proposer { incarnation, floor, applied });
+            state.proposers.insert(member, Proposer { incarnation, floor, applied });
         }
         // Old snapshots have no feature level, which means level 0.
         if !reader.is_empty() {
-            books.level = u32::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: feature level"))?;
+            state.level = u32::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: feature level"))?;
         }
         if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 
     fn restore_keys(&self, keys: KeysPage) {
-        let mut books = self.apply_state.lock();
+        let mut state = self.apply_state.lock();
         let mut guard = self.space(keys.space).write();
         guard.digest = guard.digest.wrapping_add(keys.digest);
         guard.usage.keys += keys.usage.keys;
         guard.usage.live_bytes += keys.usage.live_bytes;
         guard.usage.history_bytes += keys.usage.history_bytes;
         for (lease, key) in keys.leased {
-            if let Some(lease) = books.leases.get_mut(&lease) {
+            if let Some(lease) = state.leases.get_mut(&lease) {
                 lease.keys.insert((keys.space, key));
             }
         }

@@ -32,8 +32,7 @@ pub(crate) struct Space {
     pub dropped: Revision,
     /// A snapshot reads at this revision, so everything visible there must stay.
     pub pinned: Option<Revision>,
-    /// The sum of the hashes of all current records. Equal contents have equal digests, whatever their order of
-    /// insertion.
+    /// The sum of the hashes of all current records, which is independent of their order of insertion.
     pub digest: u64,
     /// The versions that were replaced up to this revision are packed.
     pub packed: Revision,
@@ -142,10 +141,6 @@ impl Space {
         });
     }
 
-    fn evaluate(&self, compare: &Compare) -> bool {
-        self.evaluate_at(compare, self.revision)
-    }
-
     /// Whether a condition held at revision `at`, which must still be readable.
     pub fn evaluate_at(&self, compare: &Compare, at: Revision) -> bool {
         let record = |key: &Bytes| {
@@ -190,7 +185,7 @@ impl Space {
         for branch in [then, otherwise] {
             check_writes(branch)?;
         }
-        let succeeded = compare.iter().all(|compare| self.evaluate(compare));
+        let succeeded = compare.iter().all(|compare| self.evaluate_at(compare, self.revision));
         let revision = self.revision.next();
         let mut applied = TxnEffects { succeeded, results: Vec::new(), changes: Vec::new() };
         for op in if succeeded { then } else { otherwise } {
@@ -413,8 +408,7 @@ fn matches(op: Cmp, found: std::cmp::Ordering) -> bool {
     }
 }
 
-/// No key may be written twice, or written and deleted, in one branch (etcd `checkIntervals`), because a revision has
-/// one change per key.
+/// Rejects a branch that changes a key twice, because a revision has one change per key (etcd `checkIntervals`).
 pub(crate) fn check_writes(ops: &[Op]) -> Result<(), StoreError> {
     let mut puts: Vec<&Bytes> = Vec::new();
     for op in ops {

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use knarr_base::{BoxFuture, MemberId, Revision, Term};
+use knarr_base::{BoxFuture, Revision};
 
 use crate::machine::Machine;
-use crate::types::{
-    Change, KeySpace, LEVEL_VERSIONS, Lease, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit,
-};
+use crate::types::{Change, KeySpace, Lease, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit};
 
 /// A store of keys with several versions. Reads never wait for a disk. Writes return once they are durable and applied.
 pub trait Store: Send + Sync {
@@ -86,11 +84,7 @@ pub trait Store: Send + Sync {
     }
 
     /// This member's state in its group. A store without a group is its own leader.
-    fn standing(&self) -> Standing {
-        let member = MemberId(1);
-        let (term, level) = (Term(1), LEVEL_VERSIONS);
-        Standing { member, term, leader: Some(member), leads: true, serves: true, alone: true, level }
-    }
+    fn standing(&self) -> Standing;
     /// Resolves as soon as the state differs from `known`. It never does if the state cannot change.
     fn standing_after(&self, _known: Standing) -> BoxFuture<Standing> {
         Box::pin(std::future::pending())

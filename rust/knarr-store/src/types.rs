@@ -48,7 +48,6 @@ impl fmt::Display for KeySpace {
 /// One version of one key. The index, readers and the watch hub share it without copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The value that was put.
     pub value: Bytes,
     /// Revision in which the key was last created.
     pub create_revision: Revision,
@@ -60,16 +59,12 @@ pub struct Record {
     pub lease: u64,
 }
 
-/// How two values are compared.
+/// The operator of a comparison. The record's value is its left side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cmp {
-    /// The record's value equals the given one.
     Equal,
-    /// The record's value is greater than the given one.
     Greater,
-    /// The record's value is less than the given one.
     Less,
-    /// The record's value differs from the given one.
     NotEqual,
 }
 
@@ -78,25 +73,54 @@ pub enum Cmp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// Compares the revision of the last change.
-    ModRevision { key: Bytes, op: Cmp, revision: Revision },
+    ModRevision {
+        key: Bytes,
+        op: Cmp,
+        revision: Revision,
+    },
     /// Compares the revision of the creation.
-    CreateRevision { key: Bytes, op: Cmp, revision: Revision },
+    CreateRevision {
+        key: Bytes,
+        op: Cmp,
+        revision: Revision,
+    },
     /// Compares the count of versions since creation.
-    Version { key: Bytes, op: Cmp, version: u64 },
+    Version {
+        key: Bytes,
+        op: Cmp,
+        version: u64,
+    },
     /// Compares the value, byte by byte.
-    Value { key: Bytes, op: Cmp, value: Bytes },
-    /// Compares the lease.
-    Lease { key: Bytes, op: Cmp, lease: u64 },
+    Value {
+        key: Bytes,
+        op: Cmp,
+        value: Bytes,
+    },
+    Lease {
+        key: Bytes,
+        op: Cmp,
+        lease: u64,
+    },
     /// No key from `from` to `to` (exclusive; empty: to the end) was written or deleted after revision `since`. False
     /// if history beyond `since` is compacted, because it is then unknown. Members support it from feature level
     /// [`LEVEL_UNCHANGED`] on.
-    Unchanged { from: Bytes, to: Bytes, since: Revision },
+    Unchanged {
+        from: Bytes,
+        to: Bytes,
+        since: Revision,
+    },
     /// The counter at `key` would be at most `max` after `add`: see [`Op::Add`]. Members support it from
     /// [`LEVEL_COUNTERS`] on.
-    CounterFits { key: Bytes, add: i64, max: i64 },
+    CounterFits {
+        key: Bytes,
+        add: i64,
+        max: i64,
+    },
     /// Fences a transaction to the leader of `term`. If its log entry has another term, nothing happens and the result
     /// is [`StoreError::Superseded`]. So a deposed leader cannot write concurrently with its successor.
-    Term { term: Term },
+    Term {
+        term: Term,
+    },
 }
 
 /// The feature level that added [`Compare::Unchanged`].
@@ -114,16 +138,29 @@ pub const LEVEL_ENCRYPTION: u32 = 5;
 /// exclusive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Writes a key.
-    Put { key: Bytes, value: Bytes, lease: u64 },
+    Put {
+        key: Bytes,
+        value: Bytes,
+        lease: u64,
+    },
     /// Adds to a counter: a key whose value is a decimal number; a missing key counts as 0. Concurrent additions do not
     /// conflict, and with [`Compare::CounterFits`] they never exceed a limit. Members support it from
     /// [`LEVEL_COUNTERS`] on.
-    Add { key: Bytes, add: i64 },
+    Add {
+        key: Bytes,
+        add: i64,
+    },
     /// Deletes the keys of a range.
-    Delete { from: Bytes, to: Option<Bytes> },
+    Delete {
+        from: Bytes,
+        to: Option<Bytes>,
+    },
     /// Reads the keys of a range in their state at this point of the transaction. `limit` 0 means no limit.
-    Range { from: Bytes, to: Option<Bytes>, limit: usize },
+    Range {
+        from: Bytes,
+        to: Option<Bytes>,
+        limit: usize,
+    },
 }
 
 /// A transaction: if all of `compare` is true, it executes `then`, otherwise `otherwise`. It creates one revision if it
@@ -133,7 +170,6 @@ pub enum Op {
 pub struct Txn {
     /// The space that contains all its keys.
     pub space: KeySpace,
-    /// The conditions.
     pub compare: Vec<Compare>,
     /// The operations to execute if all conditions hold.
     pub then: Vec<Op>,
@@ -166,9 +202,7 @@ pub struct TxnOutcome {
 /// One key changed in one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The revision.
     pub revision: Revision,
-    /// The key.
     pub key: Bytes,
     /// The new record; None if the key was deleted.
     pub record: Option<Arc<Record>>,
@@ -214,15 +248,13 @@ pub struct Usage {
 /// This member's state in its group, as far as it knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// This member.
     pub member: MemberId,
-    /// The current term.
     pub term: Term,
     /// The leader; None if it is unknown.
     pub leader: Option<MemberId>,
     /// Whether this member leads and has applied everything that earlier terms committed.
     pub leads: bool,
-    /// Whether it can serve: it hears from a leader, or leads itself with a majority.
+    /// Whether this member can serve: it is in contact with a leader, or leads a majority itself.
     pub serves: bool,
     /// Whether it is the only member. Its state is then always current.
     pub alone: bool,
@@ -246,10 +278,8 @@ pub type Visit<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> bool + 'a;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The requested revision has been compacted.
     #[error("revision {requested} is gone: history is compacted up to {compacted}")]
     Compacted { requested: Revision, compacted: Revision },
-    /// The requested revision does not exist yet.
     #[error("revision {requested} does not exist yet: the current one is {current}")]
     FutureRevision { requested: Revision, current: Revision },
     /// Nobody leads the group: nothing was written, and no current state can be read.
@@ -261,7 +291,6 @@ pub enum StoreError {
     /// The leader that made this decision no longer leads. Nothing was written.
     #[error("this was decided in an earlier term; the current one is {term}")]
     Superseded { term: Term },
-    /// The store is closed.
     #[error("the store is closed")]
     Closed,
     /// The transaction is larger than [`knarr_base::limits::TXN_BYTES_MAX`].
@@ -276,13 +305,10 @@ pub enum StoreError {
     /// A key is put twice, or put and deleted, in one transaction.
     #[error("key {:?} is written twice in one transaction", String::from_utf8_lossy(.key))]
     DuplicateKey { key: Bytes },
-    /// A put has an empty key.
     #[error("a key is empty")]
     EmptyKey,
-    /// The lease does not exist.
     #[error("there is no lease {lease:x}")]
     LeaseNotFound { lease: u64 },
-    /// The lease already exists.
     #[error("lease {lease:x} already exists")]
     LeaseExists { lease: u64 },
     /// The lease's duration exceeds [`knarr_base::limits::LEASE_SECONDS_MAX`].

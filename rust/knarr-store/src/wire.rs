@@ -64,8 +64,7 @@ impl Reader {
         Some(self.varint()?).filter(|number| *number < 1 << 62).ok_or(Malformed("counter"))
     }
 
-    /// A count of items with at least one byte each. It never exceeds the remaining bytes, so it is safe as the size of
-    /// a vector.
+    /// Reads an item count. It cannot exceed the remaining bytes, so it is safe as a vector's capacity.
     pub fn read_count(&mut self) -> Result<usize, Malformed> {
         let count = self.varint()?;
         usize::try_from(count).ok().filter(|count| *count <= self.bytes.len() - self.at).ok_or(Malformed("count"))

@@ -82,10 +82,7 @@ impl Protocol {
             STANDARD.encode_string(bytes, &mut text);
             return Output::Text(text);
         }
-        let mut message = Vec::with_capacity(1 + bytes.len());
-        message.push(channel);
-        message.extend_from_slice(bytes);
-        Output::Binary(Bytes::from(message))
+        Output::Binary([&[channel], bytes].concat().into())
     }
 }
 

@@ -1,6 +1,8 @@
 //! The preset zlib dictionary of SPDY/3.1 (SPDY protocol draft 3.1, section 2.6.10.1): 65 words, each preceded by its
 //! length in 32 bits, then one run of text. 1423 bytes, adler32 0xe3c6a7c2.
 
+use std::sync::LazyLock;
+
 const WORDS: [&str; 65] = [
     "options",
     "head",
@@ -78,39 +80,10 @@ const TEXT: &str = concat!(
     "vatemax-age=gzip,deflate,sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.",
 );
 
-/// The dictionary's length in bytes.
-pub const LENGTH: usize = 1423;
-
-/// The dictionary's bytes, built at compile time.
-pub static DICTIONARY: [u8; LENGTH] = build();
-
-const fn build() -> [u8; LENGTH] {
-    let mut out = [0u8; LENGTH];
-    let mut at = 0;
-    let mut word = 0;
-    while word < WORDS.len() {
-        let bytes = WORDS[word].as_bytes();
-        // Every word is shorter than 256 bytes, so the three high bytes of its length stay zero.
-        out[at + 3] = bytes.len() as u8;
-        at += 4;
-        let mut index = 0;
-        while index < bytes.len() {
-            out[at] = bytes[index];
-            at += 1;
-            index += 1;
-        }
-        word += 1;
-    }
-    let text = TEXT.as_bytes();
-    let mut index = 0;
-    while index < text.len() {
-        out[at] = text[index];
-        at += 1;
-        index += 1;
-    }
-    assert!(at == LENGTH);
-    out
-}
+pub static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let words = WORDS.iter().flat_map(|word| (word.len() as u32).to_be_bytes().into_iter().chain(word.bytes()));
+    words.chain(TEXT.bytes()).collect()
+});
 
 #[cfg(test)]
 mod tests {
@@ -119,7 +92,7 @@ mod tests {
     #[test]
     fn the_dictionary_has_the_checksum_that_peers_announce() {
         let (mut a, mut b) = (1u32, 0u32);
-        for &byte in &DICTIONARY {
+        for &byte in DICTIONARY.iter() {
             a = (a + u32::from(byte)) % 65_521;
             b = (b + a) % 65_521;
         }

@@ -17,21 +17,15 @@ impl Streams {
     /// The header `streamtype` of each SPDY stream, in the order that servers expect.
     pub fn types(self) -> Vec<(&'static str, u8)> {
         use crate::channel::{ERROR, RESIZE, STDERR, STDIN, STDOUT};
-        let mut types = vec![("error", ERROR)];
-        if self.stdin {
-            types.push(("stdin", STDIN));
-        }
-        if self.stdout {
-            types.push(("stdout", STDOUT));
-        }
-        // With a terminal there is only one output, so a kubelet does not wait for a stderr stream.
-        if self.stderr && !self.tty {
-            types.push(("stderr", STDERR));
-        }
-        if self.tty {
-            types.push(("resize", RESIZE));
-        }
-        types
+        let streams = [
+            ("error", ERROR, true),
+            ("stdin", STDIN, self.stdin),
+            ("stdout", STDOUT, self.stdout),
+            // With a terminal there is only one output, so a kubelet does not wait for a stderr stream.
+            ("stderr", STDERR, self.stderr && !self.tty),
+            ("resize", RESIZE, self.tty),
+        ];
+        streams.into_iter().filter_map(|(name, channel, is_used)| is_used.then_some((name, channel))).collect()
     }
 }
 
@@ -59,11 +53,7 @@ fn quote(text: &str) -> String {
     out.push('"');
     for character in text.chars() {
         match character {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
+            '"' | '\\' | '\n' | '\r' | '\t' => out.extend(character.escape_default()),
             other if u32::from(other) < 0x20 => out.push_str(&format!("\\u{:04x}", u32::from(other))),
             other => out.push(other),
         }

@@ -63,12 +63,7 @@ impl Counts {
     pub fn add(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
         let group = self.group_of(record);
-        if !self.of.contains_key(controller) {
-            self.of.insert(controller.clone(), Map::default());
-        }
-        if let Some(groups) = self.of.get_mut(controller) {
-            *groups.entry(group).or_default() += 1;
-        }
+        *self.of.entry(controller.clone()).or_default().entry(group).or_default() += 1;
     }
 
     pub fn remove(&mut self, pool: &Pool, record: &Record) {

@@ -5,7 +5,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::{Error, Page, Projection, View};
 
 /// Maximum size of an incomplete watch event.
-const EVENT_BYTES_MAX: usize = 64 << 20;
+pub const EVENT_BYTES_MAX: usize = 64 << 20;
+
+/// Receives the responses of a list and its watch.
+pub trait Receiver: Send + Sync {
+    /// Starts a list. Objects that it does not contain are removed when it finishes.
+    fn begin_list(&self);
+    fn apply_page(&self, body: &[u8]) -> Result<Page, Error>;
+    /// Finishes a list that was read at `revision`.
+    fn finish_list(&self, revision: &str);
+    /// Discards the partial event of the previous watch.
+    fn discard_partial_event(&self);
+    /// Applies the complete lines in a chunk of a watch and buffers the rest. Returns the newest revision, or 0.
+    fn apply_chunk(&self, body: &[u8]) -> Result<u64, Error>;
+}
 
 /// A view and the buffer for a partial watch event. Text is parsed without locking the view.
 pub struct Feed {
@@ -27,33 +40,30 @@ impl Feed {
     pub fn view(&self) -> MutexGuard<'_, View> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    /// Starts a list. Objects that it does not contain are removed when it finishes.
-    pub fn begin_list(&self) {
+impl Receiver for Feed {
+    fn begin_list(&self) {
         self.view().begin();
     }
 
-    /// Applies one page of a list.
-    pub fn apply_page(&self, body: &[u8]) -> Result<Page, Error> {
+    fn apply_page(&self, body: &[u8]) -> Result<Page, Error> {
         let (page, batch) = self.projection.parse_list(body)?;
         self.view().apply(batch);
         Ok(page)
     }
 
-    /// Finishes a list that was read at `revision`.
-    pub fn finish_list(&self, revision: &str) {
+    fn finish_list(&self, revision: &str) {
         let mut view = self.view();
         view.finish();
         view.set_revision(revision.parse().unwrap_or(0));
     }
 
-    /// Discards the partial event of the previous watch.
-    pub fn discard_partial_event(&self) {
+    fn discard_partial_event(&self) {
         self.rest.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Applies the complete lines in a chunk of a watch and buffers the rest. Returns the newest revision, or 0.
-    pub fn apply_chunk(&self, body: &[u8]) -> Result<u64, Error> {
+    fn apply_chunk(&self, body: &[u8]) -> Result<u64, Error> {
         let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(end) = body.iter().rposition(|&byte| byte == b'\n') else {
             if rest.len() + body.len() > EVENT_BYTES_MAX {

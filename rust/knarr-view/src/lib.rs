@@ -7,7 +7,7 @@
 //!   bytes of LIST / WATCH --> Projection::parse_* --> Batch (ranges into the bytes, nothing copied)   no lock held
 //!                                                       |
 //!   View::apply <---------------------------------------+    interned, indexed; changed keys go to the subscriptions
-//!     |  get, by_uid, owned_by, in_namespace, selected, with_field --> Record (one atom per declared field)
+//!     |  get, by_uid, owned_by, in_namespace, select, with_field --> Record (one atom per declared field)
 //!     +-> take(subscription) --> keys, each once
 //! ```
 //!
@@ -27,7 +27,7 @@ mod uid;
 mod view;
 
 pub use counts::Group;
-pub use feed::Feed;
+pub use feed::{EVENT_BYTES_MAX, Feed, Receiver};
 pub use ownership::Ownership;
 pub use path::{Batch, Change, FieldRanges, Kind, Page, Projection};
 pub use pool::{Atom, Labels, Owner, Pool};
@@ -38,30 +38,17 @@ pub use view::View;
 pub use view::subscription::{Mapping, SubscriptionId};
 
 /// Errors in a declaration or in the bytes from a server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A declared path is invalid: the path, and the reason.
+    #[error("{path:?} is not a field path: {why}")]
     Path { path: String, why: &'static str },
-    /// The text is not JSON of the expected form. offset: in bytes.
+    #[error("not the JSON of a list or watch at byte {offset}: {why}")]
     Json { offset: usize, why: &'static str },
     /// A watch sent an ERROR event; contains the JSON text of its Status.
+    #[error("the watch ended with {0}")]
     Status(Box<str>),
-    /// An object lacks metadata that every object must have.
+    #[error("an object has no metadata.{missing}")]
     Metadata { missing: &'static str },
-    /// The requested field is not indexed.
+    #[error("{field:?} is not indexed")]
     NotIndexed { field: String },
 }
-
-impl std::fmt::Display for Error {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Path { path, why } => write!(f, "{path:?} is not a field path: {why}"),
-            Self::Json { offset, why } => write!(f, "not the JSON of a list or watch at byte {offset}: {why}"),
-            Self::Status(status) => write!(f, "the watch ended with {status}"),
-            Self::Metadata { missing } => write!(f, "an object has no metadata.{missing}"),
-            Self::NotIndexed { field } => write!(f, "{field:?} is not indexed"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}

@@ -38,8 +38,7 @@ struct TrackedKind {
     finalizers_slot: usize,
 }
 
-/// Changed objects of one namespace with the same owners, such as the pods of a ReplicaSet. The decision is the same
-/// for all of them.
+/// Changed objects with the same namespace and owners, so that their owners are checked only once.
 struct Siblings {
     namespace: String,
     owners: Vec<Owner>,
@@ -49,7 +48,7 @@ struct Siblings {
 /// Tracks owners and dependents across the views of all kinds.
 #[derive(Default)]
 pub struct Ownership {
-    members: Vec<Option<TrackedKind>>,
+    kinds: Vec<Option<TrackedKind>>,
 }
 
 impl TrackedKind {
@@ -89,7 +88,7 @@ impl Ownership {
             view.track_ownership([slots[0], slots[1], OWNERS]);
             [slots[0], slots[1]]
         };
-        self.members.push(Some(TrackedKind {
+        self.kinds.push(Some(TrackedKind {
             view,
             group: group.into(),
             kind: kind.into(),
@@ -97,33 +96,33 @@ impl Ownership {
             deletion_slot,
             finalizers_slot,
         }));
-        Ok(self.members.len() - 1)
+        Ok(self.kinds.len() - 1)
     }
 
     /// Removes a kind that is no longer served.
     pub fn remove_kind(&mut self, number: usize) {
-        if let Some(member) = self.members.get_mut(number).and_then(Option::take) {
-            member.lock().stop_tracking_ownership();
+        if let Some(tracked) = self.kinds.get_mut(number).and_then(Option::take) {
+            tracked.lock().stop_tracking_ownership();
         }
     }
 
     /// Returns the uids to check because of this kind's changes since the last call.
     pub fn take_uids_to_check(&self, number: usize) -> BTreeSet<Uid> {
-        let Some(member) = self.members.get(number).and_then(Option::as_ref) else { return BTreeSet::new() };
-        let mut told = BTreeSet::new();
+        let Some(tracked) = self.kinds.get(number).and_then(Option::as_ref) else { return BTreeSet::new() };
+        let mut to_check = BTreeSet::new();
         let mut gone = BTreeSet::new();
         let mut families: HashMap<(Atom, Atom), Siblings, FixedState> = HashMap::default();
         let left = {
-            let mut view = member.lock();
-            let touched = view.take_ownership_changes();
-            for uid in touched.objects {
+            let mut view = tracked.lock();
+            let changes = view.take_ownership_changes();
+            for uid in changes.objects {
                 let Some(record) = view.by_uid(&uid) else {
                     gone.insert(uid);
                     continue;
                 };
-                if member.is_deleting(record) {
-                    if member.has_finalizer(&view, record, &[ORPHAN, FOREGROUND]) {
-                        told.insert(uid);
+                if tracked.is_deleting(record) {
+                    if tracked.has_finalizer(&view, record, &[ORPHAN, FOREGROUND]) {
+                        to_check.insert(uid);
                     }
                     continue;
                 }
@@ -138,44 +137,44 @@ impl Ownership {
                     families.entry(key).or_insert_with(first).uids.push(uid);
                 }
             }
-            touched.former_owners
+            changes.former_owners
         };
         for family in families.into_values() {
             if !family.owners.iter().all(|owner| self.is_live_owner(owner, &family.namespace)) {
-                told.extend(family.uids);
+                to_check.extend(family.uids);
             }
         }
-        for other in self.members.iter().flatten() {
+        for other in self.kinds.iter().flatten() {
             let view = other.lock();
-            told.extend(gone.iter().filter(|uid| view.owned_by(uid).next().is_some()).cloned());
+            to_check.extend(gone.iter().filter(|uid| view.owned_by(uid).next().is_some()).cloned());
             let waits = |uid: &&Uid| {
                 let found = view.by_uid(uid);
                 found.is_some_and(|record| {
                     other.is_deleting(record) && other.has_finalizer(&view, record, &[FOREGROUND])
                 })
             };
-            told.extend(left.iter().filter(waits).cloned());
+            to_check.extend(left.iter().filter(waits).cloned());
         }
-        told
+        to_check
     }
 
     /// Whether an owner exists and is not being deleted: in the dependent's namespace, or cluster-scoped.
     fn is_live_owner(&self, owner: &Owner, namespace: &str) -> bool {
         let group = owner.api_version.rsplit_once('/').map_or("", |(group, _)| group);
-        let kind = |member: &&TrackedKind| *member.kind == *owner.kind && *member.group == *group;
-        let Some(member) = self.members.iter().flatten().find(kind) else { return false };
-        if member.namespaced && namespace.is_empty() {
+        let kind = |tracked: &&TrackedKind| *tracked.kind == *owner.kind && *tracked.group == *group;
+        let Some(tracked) = self.kinds.iter().flatten().find(kind) else { return false };
+        if tracked.namespaced && namespace.is_empty() {
             return false; // namespaced objects cannot own cluster-scoped ones
         }
-        let view = member.lock();
-        let found = view.get(if member.namespaced { namespace } else { "" }, &owner.name);
-        found.is_some_and(|record| record.uid == owner.uid && !member.is_deleting(record))
+        let view = tracked.lock();
+        let found = view.get(if tracked.namespaced { namespace } else { "" }, &owner.name);
+        found.is_some_and(|record| record.uid == owner.uid && !tracked.is_deleting(record))
     }
 }
 
 impl Drop for Ownership {
     fn drop(&mut self) {
-        for number in 0..self.members.len() {
+        for number in 0..self.kinds.len() {
             self.remove_kind(number);
         }
     }

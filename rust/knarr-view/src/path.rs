@@ -36,7 +36,7 @@ struct Node {
 }
 
 /// The fields that are read from every object of one kind.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Projection {
     root: Node,
     paths: Vec<String>,
@@ -61,7 +61,7 @@ pub struct FieldRanges {
 #[derive(Debug)]
 pub struct Change {
     pub kind: Kind,
-    pub draft: FieldRanges,
+    pub field_ranges: FieldRanges,
 }
 
 /// Changes, with the bytes that they refer to.
@@ -81,7 +81,7 @@ pub struct Page {
 impl Batch {
     /// The newest revision of its changes, including bookmarks; 0 if it has none.
     pub fn newest_revision(&self) -> u64 {
-        self.changes.iter().map(|change| change.draft.revision(&self.text)).max().unwrap_or(0)
+        self.changes.iter().map(|change| change.field_ranges.revision(&self.text)).max().unwrap_or(0)
     }
 }
 
@@ -104,7 +104,7 @@ impl FieldRanges {
 impl Projection {
     /// Compiles the field paths; duplicates share a slot. Fails if a path is invalid.
     pub fn new(paths: &[&str]) -> Result<Self, Error> {
-        let mut projection = Self { root: Node::default(), paths: Vec::new() };
+        let mut projection = Self::default();
         for path in ["metadata.labels", "metadata.ownerReferences"].iter().chain(paths) {
             if projection.slot(path).is_none() {
                 let slot = projection.paths.len();
@@ -192,13 +192,13 @@ impl Projection {
                 Ok(())
             }),
             b"items" if at.peek() == b'[' => at.for_each_element(|at| {
-                changes.push(Change { kind: Kind::Put, draft: self.scan_object(body, at)? });
+                changes.push(Change { kind: Kind::Put, field_ranges: self.scan_object(body, at)? });
                 Ok(())
             }),
             _ => at.skip().map(drop),
         })?;
         for change in &changes {
-            check_identity(&change.draft, body)?;
+            check_identity(&change.field_ranges, body)?;
         }
         Ok((page, Batch { text: body.into(), changes }))
     }
@@ -224,7 +224,7 @@ impl Projection {
                 }
                 Ok(())
             })?;
-            let Some((draft, range)) = object else {
+            let Some((field_ranges, range)) = object else {
                 return Err(Error::Json { offset: cursor.offset(), why: "a watch event without an object" });
             };
             let kind = match kind {
@@ -234,47 +234,41 @@ impl Projection {
                 Some(b"\"ERROR\"") => return Err(Error::Status(String::from_utf8_lossy(&lines[range]).into())),
                 _ => return Err(Error::Json { offset: range.start, why: "an unknown type of watch event" }),
             };
-            let draft = draft?;
+            let field_ranges = field_ranges?;
             if kind != Kind::Bookmark {
-                check_identity(&draft, lines)?;
+                check_identity(&field_ranges, lines)?;
             }
-            changes.push(Change { kind, draft });
+            changes.push(Change { kind, field_ranges });
         }
         Ok(Batch { text: lines.into(), changes })
     }
 }
 
-fn check_identity(draft: &FieldRanges, text: &[u8]) -> Result<(), Error> {
+fn check_identity(field_ranges: &FieldRanges, text: &[u8]) -> Result<(), Error> {
     let missing = |missing| Err(Error::Metadata { missing });
-    if draft.identity[NAME].is_empty() {
+    if field_ranges.identity[NAME].is_empty() {
         return missing("name");
     }
-    if draft.identity[UID].is_empty() {
+    if field_ranges.identity[UID].is_empty() {
         return missing("uid");
     }
-    if draft.revision(text) == 0 { missing("resourceVersion") } else { Ok(()) }
+    if field_ranges.revision(text) == 0 { missing("resourceVersion") } else { Ok(()) }
 }
 
 fn ensure_field_node<'n>(node: &'n mut Node, key: &str) -> &'n mut Node {
-    let at = match node.fields.iter().position(|(known, _)| **known == *key.as_bytes()) {
-        Some(at) => at,
-        None => {
-            node.fields.push((key.as_bytes().into(), Node::default()));
-            node.fields.len() - 1
-        }
-    };
+    let at = node.fields.iter().position(|(known, _)| **known == *key.as_bytes()).unwrap_or_else(|| {
+        node.fields.push((key.as_bytes().into(), Node::default()));
+        node.fields.len() - 1
+    });
     &mut node.fields[at].1
 }
 
 fn ensure_filter_node<'n>(node: &'n mut Node, member: &str, value: &str) -> &'n mut Node {
     let same = |(m, v, _): &(Box<[u8]>, Box<str>, Node)| **m == *member.as_bytes() && **v == *value;
-    let at = match node.items.iter().position(same) {
-        Some(at) => at,
-        None => {
-            node.items.push((member.as_bytes().into(), value.into(), Node::default()));
-            node.items.len() - 1
-        }
-    };
+    let at = node.items.iter().position(same).unwrap_or_else(|| {
+        node.items.push((member.as_bytes().into(), value.into(), Node::default()));
+        node.items.len() - 1
+    });
     &mut node.items[at].2
 }
 
@@ -346,7 +340,7 @@ mod tests {
         let list = format!(r#"{{"items":[{object}],"metadata":{{"resourceVersion":"7","continue":"c"}}}}"#);
         let (page, batch) = projection.parse_list(list.as_bytes()).expect("list");
         assert_eq!(page, Page { resource_version: "7".into(), continue_token: "c".into() });
-        let slots = &batch.changes[0].draft.slots;
+        let slots = &batch.changes[0].field_ranges.slots;
         let found: Vec<_> = slots[FIXED_SLOTS..]
             .iter()
             .map(|r| std::str::from_utf8(&list.as_bytes()[r.clone()]).expect("utf-8"))

@@ -36,12 +36,15 @@ impl<'t> Cursor<'t> {
         self.text.get(self.at).copied().unwrap_or(0)
     }
 
+    /// Consumes the next byte if it equals `byte`.
+    fn skip_byte(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == byte;
+        self.at += usize::from(is_next);
+        is_next
+    }
+
     fn expect_byte(&mut self, byte: u8, why: &'static str) -> Result<(), Error> {
-        if self.peek() != byte {
-            return self.fail(why);
-        }
-        self.at += 1;
-        Ok(())
+        if self.skip_byte(byte) { Ok(()) } else { self.fail(why) }
     }
 
     /// Skips one string, with the cursor at its quote. Returns the raw text between the quotes.
@@ -106,22 +109,15 @@ impl<'t> Cursor<'t> {
         mut each: impl FnMut(&[u8], &mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.expect_byte(b'{', "expected an object")?;
-        if self.peek() == b'}' {
-            self.at += 1;
+        if self.skip_byte(b'}') {
             return Ok(());
         }
         loop {
-            self.peek();
             let key = self.read_string()?;
             self.expect_byte(b':', "expected a colon")?;
             each(key, self)?;
-            match self.peek() {
-                b',' => self.at += 1,
-                b'}' => {
-                    self.at += 1;
-                    return Ok(());
-                }
-                _ => return self.fail("an object does not end"),
+            if !self.skip_byte(b',') {
+                return self.expect_byte(b'}', "an object does not end");
             }
         }
     }
@@ -129,19 +125,13 @@ impl<'t> Cursor<'t> {
     /// Calls `each(cursor at the element)` for every element; `each` must skip it.
     pub fn for_each_element(&mut self, mut each: impl FnMut(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
         self.expect_byte(b'[', "expected a list")?;
-        if self.peek() == b']' {
-            self.at += 1;
+        if self.skip_byte(b']') {
             return Ok(());
         }
         loop {
             each(self)?;
-            match self.peek() {
-                b',' => self.at += 1,
-                b']' => {
-                    self.at += 1;
-                    return Ok(());
-                }
-                _ => return self.fail("a list does not end"),
+            if !self.skip_byte(b',') {
+                return self.expect_byte(b']', "a list does not end");
             }
         }
     }

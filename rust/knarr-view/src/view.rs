@@ -26,17 +26,12 @@ type Ids = BTreeSet<u32>;
 type Map<K, V> = HashMap<K, V, FixedState>;
 const HASH: FixedState = FixedState::with_seed(0);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ListMark {
-    Begin,
-    Finish,
-    Reached(u64),
-}
-
 #[derive(Debug)]
 enum PendingStep {
     Batch(Batch),
-    Mark(ListMark),
+    BeginList,
+    FinishList,
+    SetRevision(u64),
 }
 
 /// Changes of ownership in a view since the last call.
@@ -48,6 +43,7 @@ pub(crate) struct OwnershipChanges {
 }
 
 /// The indexed records of one kind.
+#[derive(Default)]
 pub struct View {
     projection: std::sync::Arc<Projection>,
     pool: Pool,
@@ -59,7 +55,7 @@ pub struct View {
     by_namespace: Map<Atom, Ids>,
     /// Maps "key=value" to record ids. None unless the label index is enabled.
     by_label: Option<Map<Box<str>, Ids>>,
-    /// By namespace, objects without a controller; filled if labels are indexed.
+    /// The objects without a controller, by namespace. Empty unless the label index is enabled.
     orphans: Map<Atom, Ids>,
     by_field: Vec<(usize, Map<Atom, Ids>)>,
     counts: Vec<Counts>,
@@ -87,24 +83,10 @@ impl View {
             by_field.push((slot, Map::default()));
         }
         Ok(Self {
-            projection: std::sync::Arc::new(projection),
-            pool: Pool::default(),
-            slab: Vec::new(),
-            free: Vec::new(),
-            by_key: HashTable::new(),
-            by_uid: HashTable::new(),
-            by_owner: Map::default(),
-            by_namespace: Map::default(),
+            projection: projection.into(),
             by_label: label_index.then(Map::default),
-            orphans: Map::default(),
             by_field,
-            counts: Vec::new(),
-            subscriptions: Vec::new(),
-            ownership_changes: None,
-            revision: 0,
-            generation: 0,
-            held: 0,
-            waiting: Vec::new(),
+            ..Self::default()
         })
     }
 
@@ -195,19 +177,13 @@ impl View {
                 }
             }
         }
-        let wanted = match namespace {
-            None => None,
-            Some(namespace) => match self.namespace_atom(namespace) {
-                None => return Vec::new(),
-                Some(atom) => {
-                    let Some(ids) = self.by_namespace.get(&atom) else { return Vec::new() };
-                    if smallest.is_none_or(|best| ids.len() < best.len()) {
-                        smallest = Some(ids);
-                    }
-                    Some(atom)
-                }
-            },
-        };
+        let wanted = namespace.and_then(|namespace| self.namespace_atom(namespace));
+        if namespace.is_some() {
+            let Some(ids) = wanted.and_then(|atom| self.by_namespace.get(&atom)) else { return Vec::new() };
+            if smallest.is_none_or(|best| ids.len() < best.len()) {
+                smallest = Some(ids);
+            }
+        }
         let keep = |record: &&Record| {
             wanted.is_none_or(|atom| record.namespace == atom) && selector.matches(self.labels(record))
         };
@@ -276,8 +252,7 @@ impl View {
         self.slab.get(id as usize)?.as_ref()
     }
 
-    /// Namespaces are interned without quotes, even the empty one, so that their reference counts never mix with those
-    /// of fields.
+    /// Looks up a namespace. Namespaces are interned without quotes, so they never share an atom with a JSON string.
     fn namespace_atom(&self, namespace: &str) -> Option<Atom> {
         self.pool.find(namespace.as_bytes())
     }
@@ -295,11 +270,11 @@ impl View {
 
     /// Starts a list. Objects that it does not contain are removed by `finish`.
     pub fn begin(&mut self) {
-        self.apply_or_defer(PendingStep::Mark(ListMark::Begin));
+        self.apply_or_defer(PendingStep::BeginList);
     }
 
     pub fn finish(&mut self) {
-        self.apply_or_defer(PendingStep::Mark(ListMark::Finish));
+        self.apply_or_defer(PendingStep::FinishList);
     }
 
     /// Applies the results of `Projection::parse_list` or `parse_watch`, now or when the last hold is released.
@@ -327,15 +302,15 @@ impl View {
 
     fn apply_step(&mut self, step: PendingStep) {
         match step {
-            PendingStep::Mark(ListMark::Begin) => self.generation += 1,
-            PendingStep::Mark(ListMark::Finish) => {
+            PendingStep::BeginList => self.generation += 1,
+            PendingStep::FinishList => {
                 for id in 0..self.slab.len() {
                     if self.slab[id].as_ref().is_some_and(|record| record.list_generation != self.generation) {
                         self.remove(id as u32);
                     }
                 }
             }
-            PendingStep::Mark(ListMark::Reached(revision)) => self.revision = self.revision.max(revision),
+            PendingStep::SetRevision(revision) => self.revision = self.revision.max(revision),
             PendingStep::Batch(batch) => self.apply_batch(&batch),
         }
     }
@@ -343,14 +318,14 @@ impl View {
     fn apply_batch(&mut self, batch: &Batch) {
         let text = &*batch.text;
         for change in &batch.changes {
-            let revision = change.draft.revision(text);
+            let revision = change.field_ranges.revision(text);
             self.revision = self.revision.max(revision);
             if change.kind == Kind::Bookmark {
                 continue;
             }
-            let uid = Uid::new(&change.draft.uid(text));
-            let namespace = self.pool.intern(change.draft.namespace(text));
-            let name = change.draft.name(text);
+            let uid = Uid::new(&change.field_ranges.uid(text));
+            let namespace = self.pool.intern(change.field_ranges.namespace(text));
+            let name = change.field_ranges.name(text);
             let mut found = self.find_key(namespace, &name);
             if let Some(id) = found.filter(|&id| self.record(id).is_some_and(|old| old.uid != uid)) {
                 self.remove(id); // another object has this name now; the deletion in between was not seen
@@ -372,7 +347,7 @@ impl View {
                 continue;
             }
             let slots: Box<[Atom]> = change
-                .draft
+                .field_ranges
                 .slots
                 .iter()
                 .map(|range| if range.is_empty() { Atom::ABSENT } else { self.pool.intern(&text[range.clone()]) })
@@ -390,24 +365,21 @@ impl View {
 
     /// Records the revision of a list. Call it after `finish`.
     pub fn set_revision(&mut self, revision: u64) {
-        self.apply_or_defer(PendingStep::Mark(ListMark::Reached(revision)));
+        self.apply_or_defer(PendingStep::SetRevision(revision));
     }
 
     fn insert(&mut self, record: Record) {
-        let id = match self.free.pop() {
-            Some(id) => id,
-            None => {
-                self.slab.push(None);
-                u32::try_from(self.slab.len() - 1).expect("fewer than 2^32 records fit any memory")
-            }
-        };
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.slab.push(None);
+            u32::try_from(self.slab.len() - 1).expect("fewer than 2^32 records fit any memory")
+        });
         let (key, uid) = (key_hash(record.namespace, &record.name), HASH.hash_one(&record.uid));
         self.by_namespace.entry(record.namespace).or_default().insert(id);
         self.index(id, &record, &[]);
-        let told: Vec<usize> = (0..self.subscriptions.len()).collect();
-        self.notify(&record, &told);
-        if let Some((_, touched)) = &mut self.ownership_changes {
-            touched.objects.insert(record.uid.clone());
+        let subscribers: Vec<usize> = (0..self.subscriptions.len()).collect();
+        self.notify(&record, &subscribers);
+        if let Some((_, changes)) = &mut self.ownership_changes {
+            changes.objects.insert(record.uid.clone());
         }
         self.slab[id as usize] = Some(record);
         let slab = &self.slab;
@@ -419,18 +391,12 @@ impl View {
 
     fn replace(&mut self, id: u32, record: Record) {
         let Some(old) = self.slab[id as usize].take() else { return };
-        let told: Vec<usize> = self
-            .subscriptions
-            .iter()
-            .enumerate()
-            .filter(|(_, s)| {
-                s.slots.as_ref().is_none_or(|slots| slots.iter().any(|&i| old.slots[i] != record.slots[i]))
-            })
-            .map(|(at, _)| at)
-            .collect();
-        if !told.is_empty() {
-            self.notify(&old, &told);
-            self.notify(&record, &told);
+        let any_changed = |slots: &[usize]| slots.iter().any(|&slot| old.slots[slot] != record.slots[slot]);
+        let is_affected = |&at: &usize| self.subscriptions[at].slots.as_deref().is_none_or(any_changed);
+        let subscribers: Vec<usize> = (0..self.subscriptions.len()).filter(is_affected).collect();
+        if !subscribers.is_empty() {
+            self.notify(&old, &subscribers);
+            self.notify(&record, &subscribers);
         }
         if old.slots != record.slots {
             self.record_ownership_change(&old, &record);
@@ -453,11 +419,11 @@ impl View {
         }
         remove_from_index(&mut self.by_namespace, &old.namespace, id);
         self.unindex(id, &old, &[]);
-        let told: Vec<usize> = (0..self.subscriptions.len()).collect();
-        self.notify(&old, &told);
-        if let Some((_, touched)) = &mut self.ownership_changes {
-            touched.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
-            touched.objects.insert(old.uid.clone());
+        let subscribers: Vec<usize> = (0..self.subscriptions.len()).collect();
+        self.notify(&old, &subscribers);
+        if let Some((_, changes)) = &mut self.ownership_changes {
+            changes.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
+            changes.objects.insert(old.uid.clone());
         }
         self.drop_atoms(&old);
         self.free.push(id);

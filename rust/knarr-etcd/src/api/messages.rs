@@ -1,4 +1,5 @@
-//! The messages of etcd's API, without the fields that this crate does not use.
+//! The messages of etcd's API, without the fields that this crate does not use. `()` stands for a message
+//! of which it uses no field.
 
 use bytes::Bytes;
 
@@ -41,8 +42,6 @@ pub struct RangeRequest {
     pub limit: i64,
     #[prost(int64, tag = "4")]
     pub revision: i64,
-    #[prost(bool, tag = "7")]
-    pub serializable: bool,
     #[prost(bool, tag = "8")]
     pub keys_only: bool,
     #[prost(bool, tag = "9")]
@@ -71,12 +70,6 @@ pub struct PutRequest {
     pub lease: i64,
 }
 
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct PutResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-}
-
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteRangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -87,98 +80,88 @@ pub struct DeleteRangeRequest {
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct DeleteRangeResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub deleted: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestOp {
-    #[prost(oneof = "request_op::Request", tags = "1, 2, 3")]
-    pub request: Option<request_op::Request>,
+    #[prost(oneof = "Request", tags = "1, 2, 3")]
+    pub request: Option<Request>,
 }
 
-pub mod request_op {
-    #[derive(Clone, PartialEq, prost::Oneof)]
-    #[allow(clippy::enum_variant_names, reason = "the names are etcd's")]
-    pub enum Request {
-        #[prost(message, tag = "1")]
-        RequestRange(super::RangeRequest),
-        #[prost(message, tag = "2")]
-        RequestPut(super::PutRequest),
-        #[prost(message, tag = "3")]
-        RequestDeleteRange(super::DeleteRangeRequest),
-    }
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Request {
+    #[prost(message, tag = "1")]
+    Range(RangeRequest),
+    #[prost(message, tag = "2")]
+    Put(PutRequest),
+    #[prost(message, tag = "3")]
+    DeleteRange(DeleteRangeRequest),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ResponseOp {
-    #[prost(oneof = "response_op::Response", tags = "1, 2, 3")]
-    pub response: Option<response_op::Response>,
+    #[prost(oneof = "Response", tags = "1, 2, 3")]
+    pub response: Option<Response>,
 }
 
-pub mod response_op {
-    #[derive(Clone, PartialEq, prost::Oneof)]
-    #[allow(clippy::enum_variant_names, reason = "the names are etcd's")]
-    pub enum Response {
-        #[prost(message, tag = "1")]
-        ResponseRange(super::RangeResponse),
-        #[prost(message, tag = "2")]
-        ResponsePut(super::PutResponse),
-        #[prost(message, tag = "3")]
-        ResponseDeleteRange(super::DeleteRangeResponse),
-    }
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Response {
+    #[prost(message, tag = "1")]
+    Range(RangeResponse),
+    #[prost(message, tag = "2")]
+    Put(()),
+    #[prost(message, tag = "3")]
+    DeleteRange(DeleteRangeResponse),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Compare {
-    #[prost(enumeration = "compare::CompareResult", tag = "1")]
+    #[prost(enumeration = "CompareResult", tag = "1")]
     pub result: i32,
-    #[prost(enumeration = "compare::CompareTarget", tag = "2")]
+    #[prost(enumeration = "CompareTarget", tag = "2")]
     pub target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub key: Bytes,
     /// If set, the condition must hold for each key of the range.
     #[prost(bytes = "bytes", tag = "64")]
     pub range_end: Bytes,
-    #[prost(oneof = "compare::TargetUnion", tags = "4, 5, 6, 7, 8")]
-    pub target_union: Option<compare::TargetUnion>,
+    #[prost(oneof = "TargetUnion", tags = "4, 5, 6, 7, 8")]
+    pub target_union: Option<TargetUnion>,
 }
 
-pub mod compare {
-    #[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
-    #[repr(i32)]
-    pub enum CompareResult {
-        Equal = 0,
-        Greater = 1,
-        Less = 2,
-        NotEqual = 3,
-    }
+#[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
+#[repr(i32)]
+pub enum CompareResult {
+    Equal = 0,
+    Greater = 1,
+    Less = 2,
+    NotEqual = 3,
+}
 
-    #[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
-    #[repr(i32)]
-    pub enum CompareTarget {
-        Version = 0,
-        Create = 1,
-        Mod = 2,
-        Value = 3,
-        Lease = 4,
-    }
+#[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
+#[repr(i32)]
+pub enum CompareTarget {
+    Version = 0,
+    Create = 1,
+    Mod = 2,
+    Value = 3,
+    Lease = 4,
+}
 
-    #[derive(Clone, PartialEq, prost::Oneof)]
-    pub enum TargetUnion {
-        #[prost(int64, tag = "4")]
-        Version(i64),
-        #[prost(int64, tag = "5")]
-        CreateRevision(i64),
-        #[prost(int64, tag = "6")]
-        ModRevision(i64),
-        #[prost(bytes, tag = "7")]
-        Value(bytes::Bytes),
-        #[prost(int64, tag = "8")]
-        Lease(i64),
-    }
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum TargetUnion {
+    #[prost(int64, tag = "4")]
+    Version(i64),
+    #[prost(int64, tag = "5")]
+    CreateRevision(i64),
+    #[prost(int64, tag = "6")]
+    ModRevision(i64),
+    #[prost(bytes, tag = "7")]
+    Value(Bytes),
+    #[prost(int64, tag = "8")]
+    Lease(i64),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -187,8 +170,6 @@ pub struct TxnRequest {
     pub compare: Vec<Compare>,
     #[prost(message, repeated, tag = "2")]
     pub success: Vec<RequestOp>,
-    #[prost(message, repeated, tag = "3")]
-    pub failure: Vec<RequestOp>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -207,26 +188,19 @@ pub struct CompactionRequest {
     pub revision: i64,
 }
 
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct CompactionResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-}
-
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct WatchRequest {
-    #[prost(oneof = "watch_request::RequestUnion", tags = "1, 3")]
-    pub request_union: Option<watch_request::RequestUnion>,
+    #[prost(oneof = "RequestUnion", tags = "1, 3")]
+    pub request_union: Option<RequestUnion>,
 }
 
-pub mod watch_request {
-    #[derive(Clone, PartialEq, prost::Oneof)]
-    pub enum RequestUnion {
-        #[prost(message, tag = "1")]
-        CreateRequest(super::WatchCreateRequest),
-        #[prost(message, tag = "3")]
-        ProgressRequest(super::WatchProgressRequest),
-    }
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum RequestUnion {
+    #[prost(message, tag = "1")]
+    CreateRequest(WatchCreateRequest),
+    /// Asks for a response without events, whose revision says how far this stream is complete.
+    #[prost(message, tag = "3")]
+    ProgressRequest(()),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -241,16 +215,10 @@ pub struct WatchCreateRequest {
     pub progress_notify: bool,
 }
 
-/// Asks for a response without events, whose revision says how far this stream is complete.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct WatchProgressRequest {}
-
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct WatchResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    #[prost(int64, tag = "2")]
-    pub watch_id: i64,
     #[prost(bool, tag = "3")]
     pub created: bool,
     #[prost(bool, tag = "4")]
@@ -258,27 +226,23 @@ pub struct WatchResponse {
     /// Set if the watch ended because its start is compacted.
     #[prost(int64, tag = "5")]
     pub compact_revision: i64,
-    #[prost(string, tag = "6")]
-    pub cancel_reason: String,
     #[prost(message, repeated, tag = "11")]
     pub events: Vec<Event>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Event {
-    #[prost(enumeration = "event::EventType", tag = "1")]
+    #[prost(enumeration = "EventType", tag = "1")]
     pub r#type: i32,
     #[prost(message, optional, tag = "2")]
     pub kv: Option<KeyValue>,
 }
 
-pub mod event {
-    #[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
-    #[repr(i32)]
-    pub enum EventType {
-        Put = 0,
-        Delete = 1,
-    }
+#[derive(Clone, Copy, Debug, PartialEq, prost::Enumeration)]
+#[repr(i32)]
+pub enum EventType {
+    Put = 0,
+    Delete = 1,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -289,36 +253,16 @@ pub struct LeaseGrantRequest {
     pub id: i64,
 }
 
+/// `LeaseRevokeRequest` and `LeaseKeepAliveRequest`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct LeaseGrantResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-    #[prost(int64, tag = "2")]
-    pub id: i64,
-    #[prost(int64, tag = "3")]
-    pub ttl: i64,
-}
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct LeaseRevokeRequest {
+pub struct LeaseRequest {
     #[prost(int64, tag = "1")]
     pub id: i64,
 }
 
+/// The response to a grant, a keep-alive or a revocation. The latter has only the header.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct LeaseRevokeResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-}
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct LeaseKeepAliveRequest {
-    #[prost(int64, tag = "1")]
-    pub id: i64,
-}
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct LeaseKeepAliveResponse {
+pub struct LeaseResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
@@ -338,10 +282,6 @@ pub struct LeaseTimeToLiveRequest {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LeaseTimeToLiveResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-    #[prost(int64, tag = "2")]
-    pub id: i64,
     /// The remaining seconds; -1 if the lease does not exist.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
@@ -350,9 +290,6 @@ pub struct LeaseTimeToLiveResponse {
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub keys: Vec<Vec<u8>>,
 }
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct StatusRequest {}
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StatusResponse {

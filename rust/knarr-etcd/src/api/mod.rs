@@ -6,29 +6,69 @@
 
 mod messages;
 
+use bytes::Bytes;
 pub use messages::*;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
-use tonic::{IntoRequest, IntoStreamingRequest, Response, Status, Streaming};
+use tonic::{IntoRequest, IntoStreamingRequest, Status, Streaming};
 use tonic_prost::ProstCodec;
+
+impl RangeRequest {
+    /// Counts one key. This is the cheapest way to get etcd's current revision.
+    pub fn count(key: Bytes) -> Self {
+        Self { key, count_only: true, ..Self::default() }
+    }
+}
+
+impl RequestOp {
+    pub fn put(key: Bytes, value: Bytes, lease: i64) -> Self {
+        Self { request: Some(Request::Put(PutRequest { key, value, lease })) }
+    }
+
+    pub fn delete(key: Bytes, range_end: Bytes) -> Self {
+        Self { request: Some(Request::DeleteRange(DeleteRangeRequest { key, range_end })) }
+    }
+}
+
+impl Compare {
+    pub fn new(key: Bytes, result: CompareResult, target: CompareTarget, value: TargetUnion) -> Self {
+        Self { result: result.into(), target: target.into(), key, target_union: Some(value), range_end: Bytes::new() }
+    }
+
+    /// Holds if `key` was created in `revision`. Revision 0 means that the key does not exist.
+    pub fn created_at(key: Bytes, revision: u64) -> Self {
+        Self::new(key, CompareResult::Equal, CompareTarget::Create, TargetUnion::CreateRevision(revision.cast_signed()))
+    }
+}
+
+impl TxnRequest {
+    pub fn unconditional(success: Vec<RequestOp>) -> Self {
+        Self { compare: Vec::new(), success }
+    }
+
+    /// Executes `op` if [`Compare::created_at`] holds.
+    pub fn if_created_at(key: Bytes, revision: u64, op: RequestOp) -> Self {
+        Self { compare: vec![Compare::created_at(key, revision)], success: vec![op] }
+    }
+}
 
 /// A client of one member. It does not limit the size of messages, because a page of objects is large.
 pub struct Client(Grpc<Channel>);
 
 /// Defines the method for one remote call.
 macro_rules! rpc {
-    ($name:ident, $path:literal, $request:ident => $response:ident) => {
-        pub async fn $name(&mut self, request: impl IntoRequest<$request>) -> Result<Response<$response>, Status> {
+    ($name:ident, $path:literal, $request:tt => $response:tt) => {
+        pub async fn $name(mut self, request: impl IntoRequest<$request>) -> Result<$response, Status> {
             let path = PathAndQuery::from_static(concat!("/etcdserverpb.", $path));
-            self.ready().await?.unary(request.into_request(), path, ProstCodec::default()).await
+            Ok(self.ready().await?.unary(request.into_request(), path, ProstCodec::default()).await?.into_inner())
         }
     };
     ($name:ident, $path:literal, stream $request:ident => $response:ident) => {
         pub async fn $name(
-            &mut self,
+            mut self,
             requests: impl IntoStreamingRequest<Message = $request>,
-        ) -> Result<Response<Streaming<$response>>, Status> {
+        ) -> Result<tonic::Response<Streaming<$response>>, Status> {
             let path = PathAndQuery::from_static(concat!("/etcdserverpb.", $path));
             self.ready().await?.streaming(requests.into_streaming_request(), path, ProstCodec::default()).await
         }
@@ -47,11 +87,11 @@ impl Client {
 
     rpc!(range, "KV/Range", RangeRequest => RangeResponse);
     rpc!(txn, "KV/Txn", TxnRequest => TxnResponse);
-    rpc!(compact, "KV/Compact", CompactionRequest => CompactionResponse);
+    rpc!(compact, "KV/Compact", CompactionRequest => ());
     rpc!(watch, "Watch/Watch", stream WatchRequest => WatchResponse);
-    rpc!(lease_grant, "Lease/LeaseGrant", LeaseGrantRequest => LeaseGrantResponse);
-    rpc!(lease_revoke, "Lease/LeaseRevoke", LeaseRevokeRequest => LeaseRevokeResponse);
-    rpc!(lease_keep_alive, "Lease/LeaseKeepAlive", stream LeaseKeepAliveRequest => LeaseKeepAliveResponse);
+    rpc!(lease_grant, "Lease/LeaseGrant", LeaseGrantRequest => LeaseResponse);
+    rpc!(lease_revoke, "Lease/LeaseRevoke", LeaseRequest => LeaseResponse);
+    rpc!(lease_keep_alive, "Lease/LeaseKeepAlive", stream LeaseRequest => LeaseResponse);
     rpc!(lease_time_to_live, "Lease/LeaseTimeToLive", LeaseTimeToLiveRequest => LeaseTimeToLiveResponse);
-    rpc!(status, "Maintenance/Status", StatusRequest => StatusResponse);
+    rpc!(status, "Maintenance/Status", () => StatusResponse);
 }

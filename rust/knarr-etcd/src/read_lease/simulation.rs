@@ -28,7 +28,7 @@ enum Call {
     Register,
     /// A lease, and when the renewal was sent.
     Renew(i64, u64),
-    Settle(i64, ReadLeaseStep),
+    WriteReadLease(i64, ReadLeaseStep),
 }
 
 #[derive(Clone, Copy)]
@@ -78,13 +78,13 @@ impl Etcd {
                 *end = now + TTL_MS;
                 return Answer::Renewed(sent);
             }
-            Call::Settle(lease, ReadLeaseStep::Create) => {
+            Call::WriteReadLease(lease, ReadLeaseStep::Create) => {
                 if self.sole.is_none() && self.leases.contains_key(&lease) {
                     let created = self.write(Change::Created(lease));
                     self.sole = Some((lease, created));
                 }
             }
-            Call::Settle(_, ReadLeaseStep::Delete(created)) => {
+            Call::WriteReadLease(_, ReadLeaseStep::Delete(created)) => {
                 if self.sole.take_if(|(_, of)| *of == created).is_some() {
                     self.write(Change::Deleted);
                 }
@@ -97,7 +97,7 @@ impl Etcd {
 #[derive(Default)]
 struct Master {
     group: Group,
-    gate: RevisionQueue<Change>,
+    queue: RevisionQueue<Change>,
     received: usize,
     applied: usize,
     /// The revision that must be applied before the store is open.
@@ -134,7 +134,7 @@ impl Master {
 struct World {
     random: SeededRng,
     now: u64,
-    certain: Duration,
+    validity: Duration,
     etcd: Etcd,
     masters: Vec<Master>,
     /// The calls in flight: when etcd executes each, the master, and the master's number of starts.
@@ -147,11 +147,11 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, certain: Duration) -> Self {
+    fn new(seed: u64, validity: Duration) -> Self {
         Self {
             random: SeededRng::new(seed),
             now: 1,
-            certain,
+            validity,
             etcd: Etcd::default(),
             masters: (0..MASTERS).map(|_| Master::default()).collect(),
             calls: Vec::new(),
@@ -186,7 +186,7 @@ impl World {
                     master.group.lease = lease;
                     master.opens_at.get_or_insert(self.etcd.log.len());
                 }
-                Answer::Renewed(sent) => master.group.read_lease.until = Instant(sent * 1_000_000) + self.certain,
+                Answer::Renewed(sent) => master.group.read_lease.until = Instant(sent * 1_000_000) + self.validity,
                 Answer::NotFound => (master.group.lease, master.renew_at) = (0, 0),
                 Answer::Done => {}
             }
@@ -195,9 +195,9 @@ impl World {
             let Some(change) = self.etcd.log.get(master.received) else { break };
             master.received += 1;
             let deletes = matches!(change, Change::Deleted | Change::Ended(_, true));
-            master.gate.push(Revision(master.received as u64), *change, deletes);
+            master.queue.push(Revision(master.received as u64), *change, deletes);
         }
-        while let Some((revision, change)) = master.gate.pop_ready(master.group.has_foreign_read_lease()) {
+        while let Some((revision, change)) = master.queue.pop_ready(master.group.has_foreign_read_lease()) {
             master.apply(revision, change);
         }
         if master.opens_at.is_some_and(|revision| master.applied >= revision) {
@@ -210,7 +210,7 @@ impl World {
             master.renew_at = self.now + RENEW_MS;
         }
         if let Some(step) = step {
-            self.call(me, Call::Settle(lease, step));
+            self.call(me, Call::WriteReadLease(lease, step));
         }
         if renews {
             self.call(me, if lease == 0 { Call::Register } else { Call::Renew(lease, self.now) });
@@ -263,8 +263,8 @@ impl World {
 }
 
 /// Whether all reads from memory of one run were current.
-fn run(seed: u64, certain: Duration) -> (bool, World) {
-    let mut world = World::new(seed, certain);
+fn run(seed: u64, validity: Duration) -> (bool, World) {
+    let mut world = World::new(seed, validity);
     let held = (0..4_000).all(|_| world.step(true));
     (held, world)
 }

@@ -101,6 +101,11 @@ impl Node {
         &self.connection.client
     }
 
+    fn stop_responding(&self) {
+        self.silent.store(true, Ordering::Relaxed);
+        self.watches.lock().drain(..).for_each(|watch| watch.abort());
+    }
+
     /// Whether the node has neither failed nor been deleted.
     pub fn is_running(&self) -> bool {
         !self.silent.load(Ordering::Relaxed)
@@ -115,7 +120,7 @@ pub(crate) struct Fleet {
     clients: Mutex<VecDeque<Connection>>,
     watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
-    figures: Arc<WatchStats>,
+    stats: Arc<WatchStats>,
     /// Microseconds by which the time of these nodes is ahead of the clock.
     ahead: AtomicI64,
     addresses: AtomicU32,
@@ -127,7 +132,7 @@ pub(crate) struct Fleet {
 /// A set of hollow nodes. Dropping it stops them, but leaves their API objects.
 pub struct Nodes {
     fleet: Arc<Fleet>,
-    heartbeat: Mutex<Option<AbortHandle>>,
+    heartbeat: AbortHandle,
 }
 
 impl Drop for Nodes {
@@ -148,18 +153,18 @@ impl Nodes {
             clients: Mutex::default(),
             watches,
             nodes: RwLock::default(),
-            figures: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
+            stats: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
             ahead: AtomicI64::new(0),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
         let heartbeat = tokio::spawn(fleet.clone().run_heartbeats()).abort_handle();
-        Self { fleet, heartbeat: Mutex::new(Some(heartbeat)) }
+        Self { fleet, heartbeat }
     }
 
     pub fn stats(&self) -> &WatchStats {
-        &self.fleet.figures
+        &self.fleet.stats
     }
 
     pub fn registered_count(&self) -> usize {
@@ -168,7 +173,7 @@ impl Nodes {
 
     /// The renewals since the last call; a sample's number is that of the node.
     pub fn take_samples(&self) -> Vec<Sample> {
-        self.fleet.figures.samples.take()
+        self.fleet.stats.samples.take()
     }
 
     /// Registers nodes first, first + 1 ... `object` is the Node, in JSON. Their watches are opened afterwards, in the
@@ -239,19 +244,10 @@ impl Nodes {
 
     pub fn stop(&self) {
         self.fleet.stopped.store(true, Ordering::Relaxed);
-        if let Some(heartbeat) = self.heartbeat.lock().take() {
-            heartbeat.abort();
-        }
+        self.heartbeat.abort();
         for node in self.fleet.nodes.write().drain(..) {
             node.stop_responding();
         }
-    }
-}
-
-impl Node {
-    fn stop_responding(&self) {
-        self.silent.store(true, Ordering::Relaxed);
-        self.watches.lock().drain(..).for_each(|watch| watch.abort());
     }
 }
 
@@ -322,7 +318,7 @@ impl Fleet {
                 client: node.client().clone(),
                 path: path.clone(),
                 number: node.number,
-                figures: self.figures.clone(),
+                stats: self.stats.clone(),
                 measured: false,
                 from: if self.plan.listed && at > 0 { self.revision.load(Ordering::Relaxed) } else { 0 },
                 moved: Some(node.connection.moved.clone()),
@@ -385,21 +381,16 @@ impl Fleet {
         let name = self.plan.name.fill(node.number);
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
         let began = Instant::now();
-        let known = match node.revision.load(Ordering::Relaxed) {
-            0 => {
-                let read = send(node.client(), &json_call(Method::GET, path.clone(), String::new(), TIMEOUT)).await;
-                read.map(|answer| last_resource_version(&answer.body))
+        let renew = async {
+            let mut revision = node.revision.load(Ordering::Relaxed);
+            if revision == 0 {
+                let get = json_call(Method::GET, path.clone(), String::new(), TIMEOUT);
+                revision = last_resource_version(&send(node.client(), &get).await?.body);
             }
-            revision => Ok(revision),
+            let put = json_call(Method::PUT, path, self.lease_json(&node, revision), TIMEOUT);
+            send(node.client(), &put).await.map(|answer| last_resource_version(&answer.body))
         };
-        let outcome = match known {
-            Ok(revision) => {
-                let sent =
-                    send(node.client(), &json_call(Method::PUT, path, self.lease_json(&node, revision), TIMEOUT)).await;
-                sent.map(|answer| last_resource_version(&answer.body))
-            }
-            Err(failure) => Err(failure),
-        };
+        let outcome = renew.await;
         match &outcome {
             Ok(revision) => {
                 node.revision.store(*revision, Ordering::Relaxed);
@@ -413,7 +404,7 @@ impl Fleet {
         node.renewing.store(false, Ordering::Relaxed);
         node.connection.schedule_failback(self.plan.return_seconds);
         let sample = Sample { number: node.number, is_deletion: false, began, took: began.elapsed(), outcome };
-        self.figures.samples.add(sample);
+        self.stats.samples.add(sample);
     }
 
     async fn report_node_status(&self, node: &Node) {

@@ -9,22 +9,21 @@
 //! For each pod it keeps only a hash of the uid and the last step.
 
 use std::borrow::Cow;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Method};
+use http::Method;
 use knarr_client::Call;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Fleet, Node};
+use super::{Fleet, Node, STRATEGIC_MERGE_PATCH, TIMEOUT};
 use crate::sample::{Failure, json_call, send};
 use crate::watch::Listener;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// The delay between attempts of a write that no later change of the pod would trigger again.
+/// The delay before a failed pod write is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
 #[derive(Deserialize)]
 struct Event<'a> {
@@ -149,25 +148,16 @@ impl Listener for HollowKubelet {
     }
 
     fn on_chunk(&mut self, chunk: &[u8]) {
-        let mut rest = std::mem::take(&mut self.rest);
-        let mut lines = chunk.split_inclusive(|byte| *byte == b'\n');
-        if !rest.is_empty()
-            && let Some(first) = lines.next()
-        {
-            rest.extend_from_slice(first);
-            if rest.ends_with(b"\n") {
-                self.handle_line(&rest);
-                rest = Vec::new();
-            }
-        }
-        for line in lines {
-            if line.ends_with(b"\n") {
+        for line in chunk.split_inclusive(|byte| *byte == b'\n') {
+            if !line.ends_with(b"\n") {
+                self.rest.extend_from_slice(line);
+            } else if self.rest.is_empty() {
                 self.handle_line(line);
             } else {
-                rest = line.to_vec();
+                let start = std::mem::take(&mut self.rest);
+                self.handle_line(&[&start, line].concat());
             }
         }
-        self.rest = rest;
     }
 }
 
@@ -276,14 +266,12 @@ fn build_pod_status(
     let mut status = json!({"conditions": conditions, "containerStatuses": containers});
     match exit {
         None => {
-            let [a, b, c, d] = address.to_be_bytes();
-            let address = format!("{a}.{b}.{c}.{d}");
+            let address = Ipv4Addr::from(address).to_string();
             status["phase"] = "Running".into();
             status["startTime"] = now.into();
             status["podIPs"] = json!([{"ip": address}]);
             status["podIP"] = address.into();
-            let [a, b, c, d] = node_address(node).to_be_bytes();
-            status["hostIP"] = format!("{a}.{b}.{c}.{d}").into();
+            status["hostIP"] = Ipv4Addr::from(node_address(node)).to_string().into();
             status["hostIPs"] = json!([{"ip": status["hostIP"]}]);
         }
         Some(code) => status["phase"] = if code == 0 { "Succeeded" } else { "Failed" }.into(),

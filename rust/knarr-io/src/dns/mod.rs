@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use knarr_base::BorrowedFuture;
+use knarr_base::{BorrowedFuture, BoxFuture};
 use knarr_dns::{Answer, Index, Transport, Upstreams, answer, fit_upstream_response, join_upstream, server_failure};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -53,7 +53,8 @@ struct Shared {
 /// A DNS server that runs until it is dropped.
 pub struct DnsServer {
     shared: Arc<Shared>,
-    stop: watch::Sender<bool>,
+    /// Dropping this sender ends the listeners.
+    stop: watch::Sender<()>,
 }
 
 impl DnsServer {
@@ -71,7 +72,7 @@ impl DnsServer {
             forwarding: SlotPool::new(FORWARDED_MAX),
             streams: SlotPool::new(STREAMS_MAX),
         };
-        DnsServer { shared: Arc::new(shared), stop: watch::channel(false).0 }
+        DnsServer { shared: Arc::new(shared), stop: watch::Sender::new(()) }
     }
 
     /// Listen on an address, for UDP and TCP. Must be called within a tokio runtime.
@@ -80,16 +81,24 @@ impl DnsServer {
             let datagrams = UdpSocket::bind(address).await?;
             socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
             let streams = TcpListener::bind(datagrams.local_addr()?).await?;
-            tokio::spawn(run_until_stopped(
-                self.stop.subscribe(),
-                serve_datagrams(self.shared.clone(), Arc::new(datagrams)),
-            ));
-            tokio::spawn(run_until_stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
+            self.spawn(Box::pin(serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
+            self.spawn(Box::pin(serve_streams(self.shared.clone(), streams)));
             Ok(())
         })
     }
 
-    /// Set the upstream servers for names outside the zone.
+    /// Runs `work` until the server is dropped.
+    fn spawn(&self, work: BoxFuture<()>) {
+        let mut stop = self.stop.subscribe();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = work => {}
+                _ = stop.changed() => {}
+            }
+        });
+    }
+
+    /// Sets the upstream servers for names outside the zone.
     pub fn set_upstreams(&self, upstreams: Upstreams<SocketAddr>) {
         *self.shared.upstreams.write() = upstreams;
     }
@@ -107,20 +116,6 @@ impl DnsServer {
     /// The numbers of answered and of forwarded queries since the start.
     pub fn query_counts(&self) -> (u64, u64) {
         (self.shared.answered.load(Ordering::Relaxed), self.shared.forwarded.load(Ordering::Relaxed))
-    }
-}
-
-impl Drop for DnsServer {
-    fn drop(&mut self) {
-        self.stop.send_replace(true);
-    }
-}
-
-/// Run `work` until the server is dropped.
-async fn run_until_stopped(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>) {
-    tokio::select! {
-        () = work => {}
-        _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
@@ -266,8 +261,5 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
     if message.len() > MESSAGE_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a DNS message has at most 65,535 bytes"));
     }
-    let mut framed = Vec::with_capacity(message.len() + 2);
-    framed.extend_from_slice(&(message.len() as u16).to_be_bytes());
-    framed.extend_from_slice(message);
-    stream.write_all(&framed).await
+    stream.write_all(&[&(message.len() as u16).to_be_bytes(), message].concat()).await
 }

@@ -39,8 +39,8 @@ impl Clients {
     }
 }
 
-/// A pool of slots. A client gets a slot only while more are free than it and its tenant hold, added together. So a
-/// client holds at most a third, and a tenant half, of what the others leave free.
+/// A pool that grants a slot only if `free > held by the client + held by its tenant`. So a client gets at most a
+/// third, and a tenant half, of the slots that others leave free.
 #[derive(Clone)]
 pub(super) struct SlotPool(Arc<Mutex<SlotCounts>>);
 

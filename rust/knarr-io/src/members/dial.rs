@@ -9,7 +9,6 @@ use knarr_base::{File, MemberId};
 use knarr_raft::{Hello, Refusal, SnapshotPiece};
 use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncWriteExt, BufWriter};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
@@ -28,14 +27,8 @@ const OUTAGE_FAILURES: u64 = 8;
 const PIECE_BYTES: usize = 1 << 20;
 
 async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result<Connection> {
-    let connect = || async {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        super::enable_keepalive(&stream)?;
-        Ok(stream)
-    };
     let open = async {
-        let Connection { mut stream, trust } = context.credentials.connect(address, connect).await?;
+        let Connection { mut stream, trust } = context.credentials.connect(address).await?;
         let cluster = context.membership.read().cluster;
         let (from, address) = (context.member.0, context.address.clone());
         let hello = Hello { cluster, from, to: to.0, level: context.level, address };

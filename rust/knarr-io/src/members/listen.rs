@@ -1,10 +1,10 @@
 //! The server side of a connection between members: it authenticates the caller, then passes frames to the Raft thread.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use knarr_base::MemberId;
+use knarr_base::{BoxFuture, MemberId};
 use knarr_raft::{Hello, Refusal, SnapshotPiece, SnapshotReceiver};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -23,7 +23,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The number of open connections from each member, and the address that it gave.
-type OpenConnections = Arc<Mutex<BTreeMap<MemberId, (usize, String)>>>;
+type OpenConnections = Arc<Mutex<HashMap<MemberId, (usize, String)>>>;
 
 /// Accepts connections until the runtime ends.
 pub async fn accept(context: Arc<Context>, listener: TcpListener) {
@@ -31,7 +31,7 @@ pub async fn accept(context: Arc<Context>, listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                tokio::spawn(serve(context.clone(), open.clone(), stream));
+                tokio::spawn(Box::pin(serve(context.clone(), open.clone(), stream)) as BoxFuture<()>);
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -41,7 +41,7 @@ pub async fn accept(context: Arc<Context>, listener: TcpListener) {
 async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) {
     // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
     // when they disconnect later.
-    let _ = stream.set_nodelay(true).and_then(|()| super::enable_keepalive(&stream));
+    let _ = super::configure_socket(&stream);
     let greeted = timeout(HELLO_TIMEOUT, handshake(&context, &open, stream)).await;
     // Drop the connection if the caller could not be authenticated, or was rejected.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
@@ -58,8 +58,8 @@ async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) 
     }
 }
 
-/// Counts a connection. False if that member is connected from another address: the caller is a copy of it, or it has
-/// just moved, and its old connections will time out.
+/// Registers a connection. Returns false if the member is already connected from another address, because it was cloned
+/// or has just moved.
 fn register_connection(open: &OpenConnections, from: MemberId, address: &str) -> bool {
     let mut open = open.lock();
     let (count, known) = open.entry(from).or_default();

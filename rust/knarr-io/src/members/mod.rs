@@ -22,7 +22,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use knarr_base::{File, MemberId, Net};
+use knarr_base::{BoxFuture, File, MemberId, Net};
 use knarr_raft::{Change, Identity, Member, Membership, ReceivedSnapshot};
 use parking_lot::RwLock;
 use tokio::runtime::Runtime;
@@ -36,14 +36,14 @@ pub use tls::{TlsError, TlsFiles};
 const ROUTE_MESSAGES_MAX: usize = 1_024;
 /// How long a store waits, when it closes, for the last disk operations of the connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this time without a confirmation from the other side, a connection counts as broken. So a host that was cut
-/// off is reconnected soon after it is back, not minutes later.
+/// A connection fails if its data is unacknowledged for this long, so that a returning host is reconnected quickly.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of keep-alive probes on a silent connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Close the connection when the other host is gone, whether data is being sent or only awaited.
-fn enable_keepalive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
+/// Disables Nagle's algorithm, and makes the connection fail when the other host is gone, even while it is idle.
+fn configure_socket(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     socket.set_tcp_keepalive(
@@ -89,7 +89,7 @@ pub(crate) enum TransportEvent {
     Removed,
 }
 
-/// The queue for incoming events.
+/// The callback that passes an event to the Raft thread.
 pub(crate) type Inbox = Arc<dyn Fn(TransportEvent) + Send + Sync>;
 
 /// The state that all connections of this member share.
@@ -132,12 +132,13 @@ impl Transport {
             .build()?;
         let context = Arc::new(context);
         let listening = context.clone();
-        runtime.spawn(async move {
+        // All tasks are boxed, so that tokio's task code is compiled once.
+        runtime.spawn(Box::pin(async move {
             match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => listen::accept(listening, listener).await,
                 Err(error) => tracing::error!(%error, "cannot listen for other members"),
             }
-        });
+        }) as BoxFuture<()>);
         Ok(Self { context, routes: BTreeMap::new(), addresses, runtime: Some(runtime) })
     }
 
@@ -192,7 +193,8 @@ impl Transport {
         let Some(runtime) = self.runtime.as_ref().filter(|_| id != self.context.member) else { return };
         self.routes.entry(id).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(ROUTE_MESSAGES_MAX);
-            runtime.spawn(dial::run_route(self.context.clone(), id, address.to_owned(), messages));
+            let route = dial::run_route(self.context.clone(), id, address.to_owned(), messages);
+            runtime.spawn(Box::pin(route) as BoxFuture<()>);
             Route { address: address.to_owned(), queue, snapshot_failed: Arc::default() }
         });
     }
@@ -209,14 +211,9 @@ impl Net for Transport {
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
         if let (Some(route), Some(runtime)) = (self.routes.get(&to), &self.runtime) {
-            runtime.spawn(dial::send_snapshot(
-                self.context.clone(),
-                to,
-                route.address.clone(),
-                message,
-                file,
-                route.snapshot_failed.clone(),
-            ));
+            let failed = route.snapshot_failed.clone();
+            let sending = dial::send_snapshot(self.context.clone(), to, route.address.clone(), message, file, failed);
+            runtime.spawn(Box::pin(sending) as BoxFuture<()>);
         } else {
             (self.context.inbox)(TransportEvent::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
         }

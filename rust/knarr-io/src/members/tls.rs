@@ -104,11 +104,8 @@ fn require_member_certificate(chain: Option<&[CertificateDer<'_>]>) -> Result<()
     let leaf = chain.and_then(<[_]>::first).ok_or_else(refused)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(leaf).map_err(|_| refused())?;
     let mut organizations = leaf.subject().iter_organization();
-    if organizations.any(|name| name.as_str().is_ok_and(|name| name == MEMBER_ORGANIZATION)) {
-        Ok(())
-    } else {
-        Err(refused())
-    }
+    let is_member = organizations.any(|name| name.as_str().is_ok_and(|name| name == MEMBER_ORGANIZATION));
+    if is_member { Ok(()) } else { Err(refused()) }
 }
 
 /// An established connection.
@@ -175,13 +172,9 @@ impl Credentials {
         self.legacy.as_ref().filter(|files| files.certificate.exists())
     }
 
-    /// The client side of a new connection to `address`. `open` makes the TCP connection; it is called again if the
-    /// peer has only a legacy certificate.
-    pub async fn connect<F>(&self, address: &str, open: impl Fn() -> F) -> std::io::Result<Connection>
-    where
-        F: Future<Output = std::io::Result<TcpStream>>,
-    {
-        let stream = open().await?;
+    /// Connects to `address`. If the peer has only a legacy certificate, it connects a second time.
+    pub async fn connect(&self, address: &str) -> std::io::Result<Connection> {
+        let stream = connect_tcp(address).await?;
         let Some(current) = &self.current else {
             return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
         };
@@ -193,7 +186,7 @@ impl Credentials {
             Err(error) => error,
         };
         let Some(legacy) = self.legacy().filter(|_| is_certificate_error(&error)) else { return Err(error) };
-        let stream = connect_with(legacy.client_config()?, address, open().await?).await?;
+        let stream = connect_with(legacy.client_config()?, address, connect_tcp(address).await?).await?;
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
 
@@ -213,6 +206,12 @@ impl Credentials {
         require_member_certificate(stream.get_ref().1.peer_certificates())?;
         Ok(Connection { stream: Box::new(stream), trust })
     }
+}
+
+async fn connect_tcp(address: &str) -> std::io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    super::configure_socket(&stream)?;
+    Ok(stream)
 }
 
 async fn connect_with(config: ClientConfig, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {

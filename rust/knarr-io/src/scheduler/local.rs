@@ -23,7 +23,7 @@ use knarr_value::{Str, Value, json, stored};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::{Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, SchedulerThread, Write, build_binding};
+use super::{Action, Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, SchedulerThread, Write, build_binding};
 use crate::system::condvar::Condvar;
 
 /// The page size of the initial load, in objects.
@@ -38,7 +38,7 @@ pub struct ServerParts {
     pub api: Arc<dyn Api>,
     pub bind: Bind,
     pub clock: Arc<dyn Clock>,
-    /// Creates a random generator; one is needed whenever scheduling begins.
+    /// Creates the random generator for each start or restart of the scheduler.
     pub rng: Box<dyn Fn() -> Box<dyn Rng> + Send>,
     pub runtime: Handle,
     /// The user who writes conditions and Events.
@@ -52,16 +52,18 @@ pub struct MissingKind(pub &'static str);
 
 impl SchedulerThread {
     /// Start scheduling. The kinds Pod, Node and Event must be served already.
-    pub fn start(wiring: ServerParts) -> Result<Self, MissingKind> {
-        let ServerParts { machinery, api, bind, clock, rng, runtime, user, options } = wiring;
+    pub fn start(parts: ServerParts) -> Result<Self, MissingKind> {
+        let ServerParts { machinery, api, bind, clock, rng, runtime, user, options } = parts;
         let registry = machinery.registry();
         let kind = |plural| registry.find_storage_version("", plural).cloned().ok_or(MissingKind(plural));
         kind("nodes")?;
-        let (pods, events) = (kind("pods")?, kind("events")?);
-        let (claims, volumes) = (kind("persistentvolumeclaims").ok(), kind("persistentvolumes").ok());
-        let served = WATCHED_KINDS.iter().filter_map(|(subject, group, plural, _)| {
+        let mut writable = vec![("pods", kind("pods")?), ("events", kind("events")?)];
+        for plural in ["persistentvolumeclaims", "persistentvolumes"] {
+            writable.extend(kind(plural).map(|kind| (plural, kind)));
+        }
+        let served = WATCHED_KINDS.iter().filter_map(|(watched, group, plural, _)| {
             let kind = registry.find_storage_version(group, plural)?;
-            Some((*subject, kind.clone()))
+            Some((*watched, kind.clone()))
         });
         let kinds: Vec<(WatchedKind, Arc<KindEntry>)> = served.collect();
         let names = options.profiles.iter().map(|profile| profile.name.clone()).collect();
@@ -76,8 +78,8 @@ impl SchedulerThread {
                 standing = store.standing_after(standing).await;
             }
         });
-        let inside = LocalCluster { machinery, api, bind, user, feed, pods, events, claims, volumes, leader_watch };
-        Ok(Self::spawn(Arc::new(inside), SchedulerSetup { clock, rng, runtime, options }))
+        let cluster = LocalCluster { machinery, api, bind, user, feed, writable, leader_watch };
+        Ok(Self::spawn(Arc::new(cluster), SchedulerSetup { clock, rng, runtime, options }))
     }
 }
 
@@ -87,10 +89,8 @@ struct LocalCluster {
     bind: Bind,
     user: Arc<User>,
     feed: Arc<ChangeFeed>,
-    pods: Arc<KindEntry>,
-    events: Arc<KindEntry>,
-    claims: Option<Arc<KindEntry>>,
-    volumes: Option<Arc<KindEntry>>,
+    /// The served kinds that the scheduler writes, by plural name.
+    writable: Vec<(&'static str, Arc<KindEntry>)>,
     /// Wakes the scheduler when another member becomes the leader.
     leader_watch: tokio::task::JoinHandle<()>,
 }
@@ -114,7 +114,7 @@ struct ChangeFeed {
     known: AtomicU64,
     pending: Mutex<PendingChanges>,
     changed: Condvar,
-    /// Whether to check everything again although no object has changed.
+    /// Makes `take` return even though no object has changed.
     woken: AtomicBool,
     stop: AtomicBool,
 }
@@ -124,7 +124,7 @@ impl Sink for ChangeFeed {
         if space != KeySpace::Cluster {
             return;
         }
-        let concerns = |change: &Change| match self.kind_of(&change.key) {
+        let is_relevant = |change: &Change| match self.kind_of(&change.key) {
             Some((WatchedKind::Pod, _)) => {
                 let record = change.record.as_ref().or(change.previous.as_ref());
                 record.is_none_or(|record| !self.awaits_other_scheduler(record))
@@ -132,7 +132,7 @@ impl Sink for ChangeFeed {
             other => other.is_some(),
         };
         let mut pending = None;
-        for change in changes.iter().filter(|change| concerns(change)) {
+        for change in changes.iter().filter(|change| is_relevant(change)) {
             let pending = pending.get_or_insert_with(|| self.pending.lock());
             pending.insert(change.key.clone(), (revision, change.record.clone()));
         }
@@ -165,11 +165,11 @@ impl ChangeFeed {
 
     /// Decodes one object and passes it to `each`.
     fn deliver(&self, key: &Bytes, record: Option<&Record>, each: ObjectHandler<'_>) {
-        let Some((subject, kind)) = self.kind_of(key) else { return };
+        let Some((watched, kind)) = self.kind_of(key) else { return };
         let object =
             record.and_then(|record| stored::to_value_without_managed_fields(&record.value, record.mod_revision).ok());
         let (namespace, name) = kind.split_key(key);
-        each(*subject, namespace, name, object.as_ref());
+        each(*watched, namespace, name, object.as_ref());
     }
 }
 
@@ -179,13 +179,13 @@ impl Cluster for LocalCluster {
     fn load(&self, each: ObjectHandler<'_>) {
         let store = self.machinery.store().clone();
         let known = store.revision(KeySpace::Cluster);
-        for (subject, kind) in &self.feed.kinds {
+        for (watched, kind) in &self.feed.kinds {
             let (mut from, to) = kind.range("");
             while !self.feed.stop.load(Ordering::Acquire) {
                 let read = store.range(KeySpace::Cluster, &from, &to, None, PAGE);
                 let Ok((page, _)) = read else { break };
                 for (key, record) in &page.records {
-                    if *subject != WatchedKind::Pod || !self.feed.awaits_other_scheduler(record) {
+                    if *watched != WatchedKind::Pod || !self.feed.awaits_other_scheduler(record) {
                         self.feed.deliver(key, Some(&**record), each);
                     }
                 }
@@ -228,53 +228,41 @@ impl Cluster for LocalCluster {
     }
 
     fn write(&self, term: Term, write: Write) -> BoxFuture<bool> {
-        let Some((request, wanted)) = self.build_request(term, write) else {
+        let Some((request, expected_code)) = self.build_request(term, write) else {
             return Box::pin(std::future::ready(false));
         };
         let api = self.api.clone();
-        Box::pin(async move { api.call(request).await.code() == wanted })
+        Box::pin(async move { api.call(request).await.code() == expected_code })
     }
 }
 
 impl LocalCluster {
     /// Builds the request for a write, with its expected status code. None if the kind is not served.
     fn build_request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
-        let options = Options { field_manager: Str::from("kube-scheduler"), term: Some(term), ..Options::default() };
-        let request =
-            |verb, kind: &Arc<KindEntry>, namespace, name, subresource: &str, body: Option<Value>, of: &str| Request {
-                verb,
-                kind: kind.clone(),
-                namespace,
-                name,
-                subresource: Str::from(subresource),
-                user: self.user.clone(),
-                body: body.map_or_else(Bytes::new, |body| json::to_vec(&body).into()),
-                content_type: Str::from(of),
-                accept: Accept::default(),
-                options: options.clone(),
-            };
-        Some(match write {
-            Write::Status { namespace, name, patch } => {
-                let of = "application/strategic-merge-patch+json";
-                (request(Verb::Patch, &self.pods, namespace, name, "status", Some(patch), of), 200)
+        let (_, kind) = self.writable.iter().find(|(plural, _)| *plural == write.resource)?;
+        let mut options = Options { field_manager: "kube-scheduler".into(), term: Some(term), ..Options::default() };
+        let expected_code = if matches!(write.action, Action::Create(_)) { 201 } else { 200 };
+        let (verb, subresource, body, content_type) = match write.action {
+            Action::PatchStatus(body) => (Verb::Patch, "status", Some(body), "application/strategic-merge-patch+json"),
+            Action::MergePatch(body) => (Verb::Patch, "", Some(body), "application/merge-patch+json"),
+            Action::Create(body) => (Verb::Create, "", Some(body), "application/json"),
+            Action::Delete(uid) => {
+                options.preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
+                (Verb::Delete, "", None, "")
             }
-            Write::Evict { namespace, name, uid } => {
-                let mut end = request(Verb::Delete, &self.pods, namespace, name, "", None, "");
-                end.options.preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
-                (end, 200)
-            }
-            Write::Event { namespace, event } => {
-                let name = Str::default();
-                (request(Verb::Create, &self.events, namespace, name, "", Some(event), "application/json"), 201)
-            }
-            Write::Volume { name, patch } => {
-                let of = "application/merge-patch+json";
-                (request(Verb::Patch, self.volumes.as_ref()?, Str::default(), name, "", Some(patch), of), 200)
-            }
-            Write::Claim { namespace, name, patch } => {
-                let of = "application/merge-patch+json";
-                (request(Verb::Patch, self.claims.as_ref()?, namespace, name, "", Some(patch), of), 200)
-            }
-        })
+        };
+        let request = Request {
+            verb,
+            kind: kind.clone(),
+            namespace: write.namespace,
+            name: write.name,
+            subresource: subresource.into(),
+            user: self.user.clone(),
+            body: body.map_or_else(Bytes::new, |body| json::to_vec(&body).into()),
+            content_type: content_type.into(),
+            accept: Accept::default(),
+            options,
+        };
+        Some((request, expected_code))
     }
 }

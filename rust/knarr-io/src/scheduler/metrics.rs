@@ -3,7 +3,7 @@
 //! An attempt lasts from the start of the search for a node until no node fits, or until the binding has its result.
 //! Source: Kubernetes 1.34, `pkg/scheduler/metrics` and `schedule_one.go`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -76,12 +76,12 @@ struct Attempts {
 pub(super) struct Recorder {
     metrics: Arc<Metrics>,
     /// The attempts of unbound pods, by namespace and name.
-    pods: BTreeMap<(Str, Str), Attempts>,
+    pods: HashMap<(Str, Str), Attempts>,
 }
 
 impl Recorder {
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self { metrics, pods: BTreeMap::new() }
+        Self { metrics, pods: HashMap::new() }
     }
 
     /// Records a finished search for one pod or gang.

@@ -13,7 +13,7 @@
 mod local;
 mod metrics;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -24,7 +24,7 @@ use knarr_scheduler::changes::WatchedKind;
 use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
 use knarr_scheduler::{Assignment, Failure, GangRelease, Outcome, PendingAssignment, Scheduler, Unschedulable};
 pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
-use knarr_value::{Map, Str, Value};
+use knarr_value::{Str, Value, value};
 use tokio::runtime::Handle;
 
 pub use local::{Bind, MissingKind, ServerParts};
@@ -33,15 +33,14 @@ use metrics::Recorder;
 
 /// Pods bound by one proposal: enough to share an fsync, but few enough that the first one does not wait long.
 const BATCH: usize = 256;
-/// Maximum number of Events and conditions being written at once. Beyond it, Events are dropped, like event recorders
-/// do.
+/// Maximum number of concurrent writes of Events and conditions. Further writes are dropped.
 const WRITES_MAX: usize = 2048;
 /// The timeout of an idle wait. A change, a new leader or a stop wakes the thread earlier.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// The reporting component in Events, for all profiles.
 const NAME: &str = "default-scheduler";
 
-/// The pause after a panic, so that a repeated one does not fill the log.
+/// The delay before a restart, so that repeated panics do not flood the log.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Receives an object's kind, namespace, name and current state, which is None if it was deleted.
@@ -59,7 +58,7 @@ pub trait Cluster: Send + Sync {
     /// Makes current and later calls of `load` and `take` return promptly.
     fn stop(&self);
 
-    /// The term in which this scheduler places pods; None if another one does.
+    /// The term in which this scheduler leads; None if it does not lead.
     fn term(&self) -> Option<Term>;
 
     /// Binds pods. Returns for each of them whether it succeeded.
@@ -69,42 +68,28 @@ pub trait Cluster: Send + Sync {
     fn write(&self, term: Term, write: Write) -> BoxFuture<bool>;
 }
 
-/// What the scheduler writes besides bindings.
-#[derive(Clone, Debug)]
-pub enum Write {
+/// A write of the scheduler, other than a binding.
+pub struct Write {
+    /// The plural name of a resource of the core group.
+    pub resource: &'static str,
+    pub namespace: Str,
+    pub name: Str,
+    pub action: Action,
+}
+
+pub enum Action {
     /// A strategic merge patch of a pod's status; it contains the pod's uid.
-    Status {
-        namespace: Str,
-        name: Str,
-        patch: Value,
-    },
-    /// Delete a pod, gracefully.
-    Evict {
-        namespace: Str,
-        name: Str,
-        uid: Str,
-    },
-    Event {
-        namespace: Str,
-        event: Value,
-    },
-    /// A merge patch of a PersistentVolumeClaim.
-    Claim {
-        namespace: Str,
-        name: Str,
-        patch: Value,
-    },
-    /// A merge patch of a PersistentVolume.
-    Volume {
-        name: Str,
-        patch: Value,
-    },
+    PatchStatus(Value),
+    MergePatch(Value),
+    Create(Value),
+    /// A graceful deletion, if the object still has this uid.
+    Delete(Str),
 }
 
 /// The dependencies and options of a scheduler thread.
 pub struct SchedulerSetup {
     pub clock: Arc<dyn Clock>,
-    /// Creates a random generator; one is needed whenever scheduling begins.
+    /// Creates the random generator for each start or restart of the scheduler.
     pub rng: Box<dyn Fn() -> Box<dyn Rng> + Send>,
     pub runtime: Handle,
     pub options: SchedulerOptions,
@@ -123,8 +108,8 @@ impl SchedulerThread {
     pub fn spawn(cluster: Arc<dyn Cluster>, setup: SchedulerSetup) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
-        let (of_thread, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
-        let work = move || Driver::new(&setup, &of_thread, &stopped, &recorded).run();
+        let (thread_cluster, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
+        let work = move || Driver::new(&setup, &thread_cluster, &stopped, &recorded).run();
         let on_panic = |why: &str| {
             tracing::error!(thread = "knarr-scheduler", error = why, "thread panicked, restarting");
             std::thread::sleep(PANIC_PAUSE);
@@ -152,7 +137,7 @@ struct Driver {
     runtime: Handle,
     stop: Arc<AtomicBool>,
     /// The last message about a pod without a node: (uid, message) by namespace and name.
-    last_failures: BTreeMap<(Str, Str), (Str, String)>,
+    last_failures: HashMap<(Str, Str), (Str, String)>,
     writing: Arc<AtomicUsize>,
     recorder: Recorder,
 }
@@ -165,7 +150,7 @@ impl Driver {
             clock: setup.clock.clone(),
             runtime: setup.runtime.clone(),
             stop: stop.clone(),
-            last_failures: BTreeMap::new(),
+            last_failures: HashMap::new(),
             writing: Arc::new(AtomicUsize::new(0)),
             recorder: Recorder::new(metrics.clone()),
         }
@@ -173,12 +158,12 @@ impl Driver {
 
     fn run(mut self) {
         let cluster = self.cluster.clone();
-        cluster.load(&mut |subject, namespace, name, object| self.apply_change(subject, namespace, name, object));
+        cluster.load(&mut |watched, namespace, name, object| self.apply_change(watched, namespace, name, object));
         while !self.stop.load(Ordering::Acquire) {
             self.recorder.set_pending(self.scheduler.queue_lengths());
             let limit = self.idle_time();
-            cluster.take(limit, &mut |subject, namespace, name, object| {
-                self.apply_change(subject, namespace, name, object);
+            cluster.take(limit, &mut |watched, namespace, name, object| {
+                self.apply_change(watched, namespace, name, object);
             });
             let Some(term) = cluster.term() else { continue };
             let mut began = self.clock.now();
@@ -198,14 +183,12 @@ impl Driver {
             return SLEEP_MAX;
         }
         let now = self.clock.now();
-        self.scheduler
-            .wakes_at()
-            .map_or(SLEEP_MAX, |at| Duration::from_nanos(at.0.saturating_sub(now.0)).min(SLEEP_MAX))
+        self.scheduler.wakes_at().map_or(SLEEP_MAX, |at| at.since(now).min(SLEEP_MAX))
     }
 
-    fn apply_change(&mut self, subject: WatchedKind, namespace: &str, name: &str, object: Option<&Value>) {
-        self.scheduler.apply_change(subject, namespace, name, object);
-        if subject == WatchedKind::Pod && object.is_none() {
+    fn apply_change(&mut self, watched: WatchedKind, namespace: &str, name: &str, object: Option<&Value>) {
+        self.scheduler.apply_change(watched, namespace, name, object);
+        if watched == WatchedKind::Pod && object.is_none() {
             let pod = (Str::from(namespace), Str::from(name));
             self.last_failures.remove(&pod);
             self.recorder.remove_pod(&pod);
@@ -240,7 +223,7 @@ impl Driver {
         }
     }
 
-    /// Write the claims into the chosen volumes, and the node into the claims whose volumes are to be created.
+    /// Sets `claimRef` on the chosen volumes, and the selected node on the claims that need provisioning.
     fn write_reservations(&mut self, term: Term, choice: PendingAssignment) {
         let PendingAssignment { assignment, reservations } = choice;
         if !self.scheduler.is_binding(&assignment) {
@@ -248,15 +231,12 @@ impl Driver {
         }
         for reservation in reservations {
             let Some(patch) = reservation.patch(&assignment.node) else { continue };
-            let (what, write) = match reservation.volume {
-                Some(volume) => {
-                    (format!("persistentvolume {:?}", volume.name), Write::Volume { name: volume.name, patch })
-                }
-                None => {
-                    let (namespace, name) = (reservation.namespace, reservation.claim.name);
-                    (format!("persistentvolumeclaim {name:?}"), Write::Claim { namespace, name, patch })
-                }
+            let (resource, namespace, name) = match reservation.volume {
+                Some(volume) => ("persistentvolumes", Str::default(), volume.name),
+                None => ("persistentvolumeclaims", reservation.namespace, reservation.claim.name),
             };
+            let what = format!("{} {name:?}", resource.trim_end_matches('s'));
+            let write = Write { resource, namespace, name, action: Action::MergePatch(patch) };
             if !self.runtime.block_on(self.cluster.write(term, write)) {
                 self.scheduler.forget(&assignment, self.clock.now());
                 let why = format!("cannot update {what}: it has changed, or the request was refused");
@@ -290,15 +270,15 @@ impl Driver {
         }
         self.last_failures.insert((namespace.clone(), name.clone()), failure);
         self.record_event(term, (&namespace, &name, &uid), "Warning", "FailedScheduling", "Scheduling", &message);
-        let condition = map([
-            ("type", "PodScheduled".into()),
-            ("status", "False".into()),
-            ("reason", reason.into()),
-            ("message", Value::from(message.as_str())),
-            ("lastProbeTime", Value::Null),
-            ("lastTransitionTime", Value::from(self.clock.wall().rfc3339().as_str())),
-        ]);
-        let mut status = map([("conditions", Value::List(vec![condition]))]);
+        let condition = value!({
+            "type": "PodScheduled",
+            "status": "False",
+            "reason": reason,
+            "message": message,
+            "lastProbeTime": null,
+            "lastTransitionTime": self.clock.wall().rfc3339(),
+        });
+        let mut status = value!({"conditions": [condition]});
         if let Some(node) = nominated {
             status.set_path(&["nominatedNodeName"], if node.is_empty() { Value::Null } else { Value::from(node) });
         }
@@ -308,7 +288,7 @@ impl Driver {
     /// Evict the pods of a gang that did not become complete.
     fn evict_incomplete_gang(&mut self, term: Term, pods: &[Assignment], message: &str) {
         let event = |_: &Assignment| ("Warning", "PodGroupIncomplete", "Releasing", message.to_owned());
-        if !self.evict(term, pods, message, event) {
+        if !self.evict(term, pods, message, &event) {
             self.scheduler.retry_unschedulable();
         }
     }
@@ -318,7 +298,7 @@ impl Driver {
         let event = |victim: &Assignment| {
             ("Normal", "Preempted", "Preempting", format!("Preempted by pod {preemptor} on node {}", victim.node))
         };
-        self.evict(term, victims, "preempting to accommodate a higher priority pod", event)
+        self.evict(term, victims, "preempting to accommodate a higher priority pod", &event)
     }
 
     /// Evicts pods and returns whether all evictions succeeded. The feed then shows them as terminating, so their
@@ -328,26 +308,25 @@ impl Driver {
         term: Term,
         victims: &[Assignment],
         why: &str,
-        event: impl Fn(&Assignment) -> (&'static str, &'static str, &'static str, String),
+        event: &dyn Fn(&Assignment) -> (&'static str, &'static str, &'static str, String),
     ) -> bool {
-        let ending = victims.iter().map(|victim| {
+        let evictions = victims.iter().map(|victim| {
             let Assignment { namespace, name, uid, .. } = victim.clone();
-            let condition = map([
-                ("type", DISRUPTION_TARGET.into()),
-                ("status", "True".into()),
-                ("reason", PREEMPTED.into()),
-                ("message", Value::from(format!("{NAME}: {why}").as_str())),
-                ("lastTransitionTime", Value::from(self.clock.wall().rfc3339().as_str())),
-            ]);
-            let patch = status_patch(&namespace, &name, &uid, map([("conditions", Value::List(vec![condition]))]));
+            let condition = value!({
+                "type": DISRUPTION_TARGET,
+                "status": "True",
+                "reason": PREEMPTED,
+                "message": format!("{NAME}: {why}"),
+                "lastTransitionTime": self.clock.wall().rfc3339(),
+            });
+            let patch = status_patch(&namespace, &name, &uid, value!({"conditions": [condition]}));
+            let delete = Write { resource: "pods", namespace, name, action: Action::Delete(uid) };
             let cluster = self.cluster.clone();
-            self.runtime.spawn(async move {
-                cluster.write(term, patch).await && cluster.write(term, Write::Evict { namespace, name, uid }).await
-            })
+            self.runtime.spawn(async move { cluster.write(term, patch).await && cluster.write(term, delete).await })
         });
-        let ending: Vec<_> = ending.collect();
+        let evictions: Vec<_> = evictions.collect();
         let mut all = true;
-        for (victim, ended) in victims.iter().zip(ending) {
+        for (victim, ended) in victims.iter().zip(evictions) {
             if self.runtime.block_on(ended).unwrap_or(false) {
                 let Assignment { namespace, name, uid, .. } = victim;
                 let (kind, reason, action, message) = event(victim);
@@ -363,37 +342,22 @@ impl Driver {
     fn record_event(&self, term: Term, pod: (&Str, &Str, &Str), kind: &str, reason: &str, action: &str, message: &str) {
         let (namespace, name, uid) = pod;
         let now = self.clock.wall();
-        let text = |text: &str| Value::from(text);
-        let event = map([
-            ("apiVersion", text("v1")),
-            ("kind", text("Event")),
-            (
-                "metadata",
-                map([
-                    ("name", text(&format!("{name}.{:x}", now.0.saturating_mul(1000)))),
-                    ("namespace", text(namespace)),
-                ]),
-            ),
-            (
-                "involvedObject",
-                map([
-                    ("apiVersion", text("v1")),
-                    ("kind", text("Pod")),
-                    ("namespace", text(namespace)),
-                    ("name", text(name)),
-                    ("uid", text(uid)),
-                ]),
-            ),
-            ("type", text(kind)),
-            ("reason", text(reason)),
-            ("action", text(action)),
-            ("message", text(message)),
-            ("eventTime", text(&now.rfc3339_micros())),
-            ("reportingComponent", text(NAME)),
-            ("reportingInstance", text(NAME)),
-            ("source", map([("component", text(NAME))])),
-        ]);
-        self.write_in_background(term, Write::Event { namespace: namespace.clone(), event });
+        let action = Action::Create(value!({
+            "apiVersion": "v1",
+            "kind": "Event",
+            "metadata": {"name": format!("{name}.{:x}", now.0.saturating_mul(1000)), "namespace": namespace},
+            "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": name, "uid": uid},
+            "type": kind,
+            "reason": reason,
+            "action": action,
+            "message": message,
+            "eventTime": now.rfc3339_micros(),
+            "reportingComponent": NAME,
+            "reportingInstance": NAME,
+            "source": {"component": NAME},
+        }));
+        let write = Write { resource: "events", namespace: namespace.clone(), name: Str::default(), action };
+        self.write_in_background(term, write);
     }
 
     /// Starts a write in the background. Drops it if [`WRITES_MAX`] writes are in flight.
@@ -411,17 +375,12 @@ impl Driver {
 }
 
 fn status_patch(namespace: &Str, name: &Str, uid: &str, status: Value) -> Write {
-    let patch = map([("metadata", map([("uid", Value::from(uid))])), ("status", status)]);
-    Write::Status { namespace: namespace.clone(), name: name.clone(), patch }
+    let action = Action::PatchStatus(value!({"metadata": {"uid": uid}, "status": status}));
+    Write { resource: "pods", namespace: namespace.clone(), name: name.clone(), action }
 }
 
 /// Builds the core/v1 Binding for an assignment.
 pub fn build_binding(assignment: &Assignment) -> Value {
-    let Assignment { namespace, name, uid, node } = assignment.clone();
-    let metadata = map([("name", name.into()), ("namespace", namespace.into()), ("uid", uid.into())]);
-    map([("metadata", metadata), ("target", map([("kind", "Node".into()), ("name", node.into())]))])
-}
-
-fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
-    Value::Map(entries.into_iter().map(|(key, value)| (Str::from(key), value)).collect::<Map>())
+    let Assignment { namespace, name, uid, node } = assignment;
+    value!({"metadata": {"name": name, "namespace": namespace, "uid": uid}, "target": {"kind": "Node", "name": node}})
 }

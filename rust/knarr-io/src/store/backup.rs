@@ -1,16 +1,17 @@
 //! Snapshots for administrators: saves a running store to a file, and starts a new store from one.
 
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use knarr_base::{Disk, DiskError, DiskErrorKind, Rng, Term};
 use knarr_raft::{Identity, Snapshot};
+use knarr_replica::write_snapshot;
 use knarr_store::Machine;
 
-use crate::store::maintenance::write_snapshot;
-use crate::store::{LocalStore, OpenError};
+use crate::store::{LocalStore, OpenError, lock_directory};
 use crate::system::disk::DirectoryDisk;
 use crate::system::rng::SystemRng;
 
@@ -31,19 +32,12 @@ impl LocalStore {
             if let Some(newest) = newest.filter(|newest| newest.1 >= wanted) {
                 break newest.0;
             }
-            if !self.shared.open.load(Ordering::SeqCst) {
-                return Err(std::io::Error::other("the store is closed"));
-            }
+            self.check_open()?;
             self.shared.enqueue(|queue| queue.snapshot = true);
             std::thread::sleep(POLL_INTERVAL);
         };
         // Open the file before a newer one replaces it; it stays readable.
-        let mut from = std::fs::File::open(self.dir.join(newest))?;
-        let mut options = std::fs::OpenOptions::new();
-        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        let mut file = options.open(to)?;
-        std::io::copy(&mut from, &mut file)?;
-        file.sync_all()
+        copy_to_new_file(File::open(self.dir.join(newest))?, to)
     }
 
     /// Creates the first member of a new group in `dir`, which must be empty or missing, from a file that
@@ -58,8 +52,8 @@ impl LocalStore {
         if !disk.list().map_err(disk_failed)?.is_empty() {
             return Err(OpenError::Foreign { dir: dir.to_owned() });
         }
-        let copied = std::fs::copy(saved, dir.join(RESTORE_FILE))
-            .and_then(|_| std::fs::File::open(dir.join(RESTORE_FILE))?.sync_all());
+        let copied =
+            std::fs::copy(saved, dir.join(RESTORE_FILE)).and_then(|_| File::open(dir.join(RESTORE_FILE))?.sync_all());
         copied.map_err(|error| {
             let kind = DiskErrorKind::Other(error.to_string());
             disk_failed(DiskError { operation: "copy", file: saved.display().to_string(), kind })
@@ -71,16 +65,9 @@ impl LocalStore {
 
     /// Makes the member in `dir` the only one of a new group, after a majority of the old one is lost for good. Its
     /// store must not be open. Returns the new group's id.
-    ///
-    /// Errors: [`OpenError`].
     pub fn recover(dir: &Path, name: &str, address: &str) -> Result<u64, OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
-        let disk_failed = |error: DiskError| failed(knarr_replica::OpenError::Log(error.into()));
-        let disk = DirectoryDisk::open(dir).map_err(disk_failed)?;
-        let _lock = disk.lock("lock").map_err(|error| match error.kind {
-            DiskErrorKind::Locked => OpenError::Locked { dir: dir.to_owned() },
-            _ => disk_failed(error),
-        })?;
+        let (disk, _lock) = lock_directory(dir)?;
         let (founder, rng) = (new_identity(name, address), Box::new(SystemRng::new()));
         knarr_replica::recover(Arc::new(disk), knarr_raft::Options::single_member(), &founder, rng).map_err(failed)?;
         Ok(founder.founders.cluster)
@@ -94,15 +81,15 @@ pub fn save_state(machine: &Machine, to: &Path) -> std::io::Result<()> {
     let mut scratch = to.as_os_str().to_owned();
     scratch.push(".writing");
     let scratch = Path::new(&scratch);
-    let saved = write_state(machine, scratch).and_then(|file| {
-        let mut options = std::fs::OpenOptions::new();
-        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        let mut copy = options.open(to)?;
-        std::io::copy(&mut std::fs::File::open(scratch.join(file))?, &mut copy)?;
-        copy.sync_all()
-    });
+    let saved = write_state(machine, scratch).and_then(|name| copy_to_new_file(File::open(scratch.join(name))?, to));
     let _ = std::fs::remove_dir_all(scratch);
     saved
+}
+
+fn copy_to_new_file(mut from: File, to: &Path) -> std::io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(to)?;
+    std::io::copy(&mut from, &mut file)?;
+    file.sync_all()
 }
 
 /// Writes a snapshot into a new directory, and returns its name.

@@ -54,8 +54,6 @@ pub(crate) struct Queue {
     pub waiting: usize,
     pub bytes: usize,
     pub closed: bool,
-    /// A transfer of leadership was requested.
-    pub hand_over: bool,
     /// A snapshot was requested.
     pub snapshot: bool,
     /// History was compacted early, and may still be too large.
@@ -88,7 +86,6 @@ impl Queue {
             && !self.snapshot
             && !self.history
             && self.roll.is_none()
-            && !self.hand_over
     }
 }
 
@@ -114,17 +111,16 @@ pub(crate) struct Shared {
     pub clock: Arc<dyn Clock>,
     pub lessor: Mutex<Lessor>,
     pub counters: Counters,
-    pub bounds: Mutex<StoreLimits>,
+    pub store_limits: Mutex<StoreLimits>,
     /// A [`MaintenanceTask::ShrinkHistory`] is waiting or running.
     pub history_full: AtomicBool,
-    pub stop: AtomicBool,
     pub open: AtomicBool,
     pub standing: watch::Sender<Standing>,
     pub group: Mutex<GroupStatus>,
 }
 
 impl Shared {
-    /// Adds something to the queue and wakes the Raft thread.
+    /// Updates the queue and wakes the Raft thread.
     pub fn enqueue(&self, put: impl FnOnce(&mut Queue)) {
         put(&mut self.queue.lock());
         self.wake.notify();
@@ -176,7 +172,7 @@ impl Driver {
         let tick = Duration::from_millis(TICK_MS);
         self.publish_status(true);
         loop {
-            let taken = self.wait_for_work(tick);
+            let work = self.wait_for_work(tick);
             let passed = self.ticked_at.elapsed().as_millis() as u64 / TICK_MS;
             if passed > 0 {
                 self.ticked_at += Duration::from_millis(passed * TICK_MS);
@@ -184,21 +180,18 @@ impl Driver {
                 self.propose_address_change();
             }
             let mut acknowledgements = Vec::new();
-            for input in taken.inputs {
+            for input in work.inputs {
                 acknowledgements.extend(self.handle_input(input));
             }
-            for change in taken.changes {
+            for change in work.changes {
                 // Ignore a failure: the caller polls the membership and retries.
                 let _ = self.replica.propose_change(&change);
             }
-            if taken.hand_over {
-                self.replica.transfer_leadership();
-            }
-            for reply in taken.reads {
+            for reply in work.reads {
                 self.replica.read(reply);
             }
-            self.shared.counters.proposals.fetch_add(taken.proposals.len() as u64, Ordering::Relaxed);
-            for Proposal { command, reply, .. } in taken.proposals {
+            self.shared.counters.proposals.fetch_add(work.proposals.len() as u64, Ordering::Relaxed);
+            for Proposal { command, reply, .. } in work.proposals {
                 if self.replica.submit(command, reply) {
                     self.process_ready();
                 }
@@ -207,21 +200,21 @@ impl Driver {
             acknowledgements.into_iter().for_each(|answer: oneshot::Sender<()>| {
                 let _ = answer.send(()); // the sender may have disconnected
             });
-            if let Some((snapshot, pin, bytes)) = taken.finished {
+            if let Some((snapshot, pin, bytes)) = work.finished {
                 if let Err(error) = self.replica.end_snapshot(&snapshot, pin, bytes) {
                     log_and_abort("cannot release the log", &error);
                 }
                 self.shared.counters.snapshots.fetch_add(u64::from(bytes.is_some()), Ordering::Relaxed);
                 self.shared.counters.snapshots_ended.fetch_add(1, Ordering::SeqCst);
             }
-            if let Some(reply) = taken.roll {
+            if let Some(reply) = work.roll {
                 let number =
                     self.replica.roll_log().unwrap_or_else(|error| log_and_abort("cannot begin a segment", &error));
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
-            self.start_tasks(taken.snapshot);
+            self.start_tasks(work.snapshot);
             self.publish_status(passed > 0);
-            if taken.closed {
+            if work.closed {
                 self.transfer_leadership(tick);
                 if let Err(error) = self.replica.close() {
                     log_and_abort("cannot close the log", &error);
@@ -244,12 +237,12 @@ impl Driver {
 
     /// Sends due tasks to the maintenance thread, which outlives the Raft thread.
     fn start_tasks(&mut self, wants_snapshot: bool) {
-        let bounds = *self.shared.bounds.lock();
-        let is_full = |space| self.shared.machine.usage(space).history_bytes > bounds.history_bytes_max;
+        let store_limits = *self.shared.store_limits.lock();
+        let is_full = |space| self.shared.machine.usage(space).history_bytes > store_limits.history_bytes_max;
         if KeySpace::ALL.into_iter().any(is_full) && !self.shared.history_full.swap(true, Ordering::SeqCst) {
             let _ = self.tasks.send(MaintenanceTask::ShrinkHistory);
         }
-        let is_log_full = self.replica.group().log_bytes() >= bounds.log_bytes_max;
+        let is_log_full = self.replica.group().log_bytes() >= store_limits.log_bytes_max;
         if let Some((snapshot, pin)) = self.replica.begin_snapshot(wants_snapshot || is_log_full) {
             let _ = self.tasks.send(MaintenanceTask::Snapshot(snapshot, pin));
         }
@@ -302,7 +295,7 @@ impl Driver {
             }
             TransportEvent::Disconnected(member) => self.replica.report_disconnect(member),
             TransportEvent::Unreachable(member) => self.replica.report_unreachable(member),
-            TransportEvent::SnapshotSent(member, whole) => self.replica.report_snapshot(member, whole),
+            TransportEvent::SnapshotSent(member, delivered) => self.replica.report_snapshot(member, delivered),
             TransportEvent::Removed => self.shared.group.lock().removed = true,
         }
         None
@@ -314,10 +307,10 @@ impl Driver {
             Some(members) => members,
             None => &mut NullNet,
         };
-        let output = match self.replica.process_ready(net) {
-            Ok(output) => output,
-            Err(error) => log_and_abort("this member cannot continue", &error),
-        };
+        let output = self
+            .replica
+            .process_ready(net)
+            .unwrap_or_else(|error| log_and_abort("this member cannot continue", &error));
         if output.gap {
             log_and_abort(
                 "this member was away for longer than the history goes back",
@@ -328,7 +321,7 @@ impl Driver {
         if output.applied {
             self.shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
         }
-        let (count, bytes) = output.settled;
+        let (count, bytes) = output.completed;
         if count > 0 {
             let mut queue = self.shared.queue.lock();
             queue.waiting -= count;
@@ -349,11 +342,7 @@ impl Driver {
             // A new leader resets all lease deadlines, because only its predecessor knew the keep-alives.
             self.shared.lessor.lock().reset_deadlines(&self.shared.machine.leases(), self.shared.clock.now());
         }
-        let changed = self.shared.standing.send_if_modified(|shown| {
-            let changed = *shown != standing;
-            *shown = standing;
-            changed
-        });
+        let changed = self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);
         self.shared.counters.log_bytes.store(self.replica.group().log_bytes(), Ordering::Relaxed);
         let membership = self.replica.membership();
         let reconfigured = self.shared.group.lock().membership != *membership;
@@ -373,7 +362,7 @@ impl Driver {
         }
     }
 
-    /// A leader that shuts down first hands over to another member, so that the others need no election.
+    /// Hands over leadership before a shutdown, so that the others need not wait for an election.
     fn transfer_leadership(&mut self, tick: Duration) {
         let begun = std::time::Instant::now();
         if !self.replica.group().is_leader() || !self.replica.transfer_leadership() {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use knarr_base::{Disk, DiskErrorKind, Instant, Revision};
-use knarr_raft::{Snapshot, SnapshotWriter, snapshot};
-use knarr_store::{Command, KeySpace, Machine, SnapshotPin, encode_command};
+use knarr_base::{DiskErrorKind, Instant, Revision};
+use knarr_raft::snapshot;
+use knarr_replica::write_snapshot;
+use knarr_store::{Command, KeySpace, encode_command};
 use tracing::{error, warn};
 
 use crate::store::driver::{MaintenanceTask, Proposal, Shared, log_and_abort};
@@ -69,7 +70,7 @@ impl Maintenance {
                 Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
                 Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return,
             }
-            if self.shared.stop.load(Ordering::SeqCst) {
+            if !self.shared.open.load(Ordering::SeqCst) {
                 return;
             }
             self.expire_history_and_leases(&mut samples);
@@ -86,24 +87,24 @@ impl Maintenance {
     /// reported, and counted in the metrics. The data on disk has its own checksums.
     fn verify_digests(&self) {
         for space in KeySpace::ALL {
-            let Some(sound) = self.shared.machine.verify_digest_concurrently(space) else { continue };
+            let Some(is_intact) = self.shared.machine.verify_digest_concurrently(space) else { continue };
             self.shared.counters.audits.fetch_add(1, Ordering::Relaxed);
-            if !sound {
+            if !is_intact {
                 self.shared.counters.audit_failures.fetch_add(1, Ordering::Relaxed);
                 error!(%space, "the records in memory differ from those that were written");
             }
         }
     }
 
-    /// Every member checks the age of its history. The leader starts compactions and ends leases.
+    /// Packs old versions. On the leader, it also compacts old history and revokes expired leases.
     fn expire_history_and_leases(&self, samples: &mut [VecDeque<(Instant, Revision)>; 2]) {
         let now = self.shared.clock.now();
         let leads = self.shared.standing.borrow().leads;
-        let mut settled = [Revision(0); 2];
+        let mut pack_until = [Revision(0); 2];
         for space in KeySpace::ALL {
             let samples = &mut samples[usize::from(space.number())];
             // Pack the versions that were superseded before the last check, which was some seconds ago.
-            settled[usize::from(space.number())] = samples.back().map_or(Revision(0), |(_, revision)| *revision);
+            pack_until[usize::from(space.number())] = samples.back().map_or(Revision(0), |(_, revision)| *revision);
             let current = self.shared.machine.revision(space);
             if samples.back().is_none_or(|(_, last)| *last != current) {
                 samples.push_back((now, current));
@@ -122,14 +123,14 @@ impl Maintenance {
             self.propose(&Command::LeaseRevoke { lease });
             self.shared.lessor.lock().remove_lease(lease);
         }
-        self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
+        self.shared.machine.maintain(|space| pack_until[usize::from(space.number())]);
         self.prepare_spare_segment();
     }
 
     /// Packs all history, and proposes to compact its older half if that is not enough. Any member may do this, because
     /// the leader's history may be smaller, or its limit larger.
     fn shrink_history(&self) {
-        let (machine, bytes_max) = (&self.shared.machine, self.shared.bounds.lock().history_bytes_max);
+        let (machine, bytes_max) = (&self.shared.machine, self.shared.store_limits.lock().history_bytes_max);
         machine.maintain(|space| machine.revision(space));
         let serves = self.shared.standing.borrow().serves;
         let due = KeySpace::ALL.map(|space| machine.early_compaction_revision(space, bytes_max).filter(|_| serves));
@@ -156,16 +157,4 @@ impl Maintenance {
             self.shared.enqueue(|queue| queue.push(Proposal { command, reply: None, deferrable: false }));
         }
     }
-}
-
-/// Writes the pinned state. Returns its size in bytes.
-pub(crate) fn write_snapshot(
-    disk: &dyn Disk,
-    machine: &Machine,
-    snapshot: &Snapshot,
-    pin: &SnapshotPin,
-) -> Result<u64, knarr_base::DiskError> {
-    let mut writer = SnapshotWriter::new(disk, snapshot)?;
-    machine.write_pages(pin, |page| writer.write_page(&page))?;
-    writer.finish()
 }

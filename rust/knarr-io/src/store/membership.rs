@@ -18,13 +18,10 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembershipError {
-    /// Another member has this name.
     #[error("there is already a member {name}, at {address}")]
     NameInUse { name: String, address: String },
-    /// The member does not exist.
     #[error("there is no member {id}")]
     Unknown { id: MemberId },
-    /// The member is the only voter.
     #[error("it is the only voting member")]
     LastVoter,
     /// There is no leader, or the outcome is unknown.
@@ -81,8 +78,6 @@ impl LocalStore {
     }
 
     /// Removes a member permanently. A leader hands over leadership first.
-    ///
-    /// Errors: [`MembershipError`].
     pub async fn remove_member(&self, id: MemberId) -> Result<(), MembershipError> {
         let existed = std::cell::Cell::new(false);
         let removed = self.change_membership(|membership| match membership.get(id) {
@@ -97,8 +92,8 @@ impl LocalStore {
         removed.await.map(|_| ())
     }
 
-    /// Proposes the change that `wanted` returns for the current membership, until it returns that nothing is left to
-    /// do. Raft may drop a change while another one is in progress, so it is repeated.
+    /// Proposes the change that `wanted` returns, until it returns a member id instead. Repeating is necessary, because
+    /// Raft drops a change while another is in progress.
     async fn change_membership(
         &self,
         wanted: impl Fn(&Membership) -> Result<Result<Change, MemberId>, MembershipError>,

@@ -50,7 +50,7 @@ pub struct Options {
     pub level: u32,
     /// The settings for a group of several members; None for a standalone store.
     pub member: Option<members::Options>,
-    /// The progress that the directory must contain. None allows a new directory.
+    /// The checkpoint that the directory must have reached. None allows a new directory.
     pub checkpoint: Option<Checkpoint>,
 }
 
@@ -75,17 +75,14 @@ impl Default for Options {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Another process uses the directory.
     #[error("{} is in use by another process", .dir.display())]
     Locked { dir: PathBuf },
-    /// The files are damaged (file and offset within `dir`), the disk reported an error, or a newer version wrote the
-    /// files.
+    /// The files are damaged, unreadable, or from a newer version.
     #[error("{}: {source}", .dir.display())]
     Data { dir: PathBuf, source: knarr_replica::OpenError },
     /// The directory belongs to another member or cluster than the invited one.
     #[error("{} holds the data of another member or cluster", .dir.display())]
     Foreign { dir: PathBuf },
-    /// The others know this member under another name.
     #[error("the other members know this one as {name}: start it with that name")]
     Renamed { name: String },
     /// The members' port cannot be opened, or the certificates are unusable.
@@ -131,18 +128,7 @@ impl LocalStore {
     /// Errors: [`OpenError`]. In that case nothing has changed, except for an incomplete batch at the log's end.
     pub fn open(dir: impl AsRef<Path>, options: Options) -> Result<Arc<Self>, OpenError> {
         let dir = dir.as_ref();
-        let failed = |source: DiskError| OpenError::Data {
-            dir: dir.to_owned(),
-            source: knarr_replica::OpenError::Log(source.into()),
-        };
-        let disk = DirectoryDisk::open(dir).map_err(failed)?;
-        let lock = match disk.lock("lock") {
-            Ok(lock) => lock,
-            Err(DiskError { kind: DiskErrorKind::Locked, .. }) => {
-                return Err(OpenError::Locked { dir: dir.to_owned() });
-            }
-            Err(error) => return Err(failed(error)),
-        };
+        let (disk, lock) = lock_directory(dir)?;
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let mut replica =
@@ -158,6 +144,7 @@ impl LocalStore {
         let (machine, founders) = (replica.machine().clone(), replica.group().identity().founders.clone());
         let mut lessor = Lessor::default();
         lessor.reset_deadlines(&machine.leases(), clock.now());
+        let store_limits = StoreLimits { history_bytes_max: options.history_bytes_max, ..StoreLimits::default() };
         let shared = Arc::new(Shared {
             machine,
             queue: Mutex::new(Queue::default()),
@@ -167,9 +154,8 @@ impl LocalStore {
             clock,
             lessor: Mutex::new(lessor),
             counters: Default::default(),
-            bounds: Mutex::new(StoreLimits { history_bytes_max: options.history_bytes_max, ..StoreLimits::default() }),
+            store_limits: Mutex::new(store_limits),
             history_full: AtomicBool::new(false),
-            stop: AtomicBool::new(false),
             open: AtomicBool::new(true),
             standing: watch::Sender::new(replica.standing()),
             // Fill in the status now, for callers that ask before the Raft thread has started.
@@ -203,39 +189,28 @@ impl LocalStore {
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             // Abort the process if either thread panics: an invariant is broken, and without the thread no request
             // would get a response.
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 if std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err() {
                     std::process::abort();
                 }
+            });
+            thread.map_err(|error| {
+                let kind = DiskErrorKind::Other(error.to_string());
+                disk_error(dir, DiskError { operation: "start a thread for", file: String::new(), kind })
             })
         };
-        let mut threads = Vec::new();
-        for (name, run) in [
-            ("knarr-raft", Box::new(move || driver.run()) as Box<dyn FnOnce() + Send>),
-            ("knarr-upkeep", Box::new(move || maintenance.run())),
-        ] {
-            let thread = spawn(name, run).map_err(|error| {
-                let kind = DiskErrorKind::Other(error.to_string());
-                failed(DiskError { operation: "start a thread for", file: String::new(), kind })
-            })?;
-            threads.push(thread);
-        }
-        Ok(Arc::new(Self {
-            founders,
-            dir: dir.to_owned(),
-            shared,
-            threads: Mutex::new(threads),
-            lock: Mutex::new(Some(lock)),
-        }))
+        let threads = Mutex::new(vec![
+            spawn("knarr-raft", Box::new(move || driver.run()))?,
+            spawn("knarr-upkeep", Box::new(move || maintenance.run()))?,
+        ]);
+        Ok(Arc::new(Self { founders, dir: dir.to_owned(), shared, threads, lock: Mutex::new(Some(lock)) }))
     }
 
     /// Finishes all proposals, syncs, ends the threads and releases the directory. Later calls return
     /// [`StoreError::Closed`]. Blocks for about one sync, or until a snapshot in progress is written.
     pub fn close(&self) {
         self.shared.open.store(false, Ordering::SeqCst);
-        self.shared.stop.store(true, Ordering::SeqCst);
-        self.shared.queue.lock().closed = true;
-        self.shared.wake.notify();
+        self.shared.enqueue(|queue| queue.closed = true);
         self.shared.has_space.notify_waiters();
         for thread in self.threads.lock().drain(..) {
             let _ = thread.join();
@@ -259,8 +234,8 @@ impl LocalStore {
     }
 
     /// Sets the limits of this member's memory.
-    pub fn set_limits(&self, bounds: StoreLimits) {
-        *self.shared.bounds.lock() = bounds;
+    pub fn set_limits(&self, store_limits: StoreLimits) {
+        *self.shared.store_limits.lock() = store_limits;
     }
 
     /// The feature level that all members have agreed on.
@@ -283,23 +258,15 @@ impl LocalStore {
     }
 
     fn transact(&self, txn: Txn, deferrable: bool) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        let bytes_max = self.shared.bounds.lock().live_bytes_max;
+        let bytes_max = self.shared.store_limits.lock().live_bytes_max;
         if let Err(full) = self.shared.machine.check_quota(&txn, bytes_max) {
             return Box::pin(std::future::ready(Err(full)));
         }
-        let answer = self.submit_with_priority(&Command::Txn(txn), deferrable);
+        let answer = self.submit(&Command::Txn(txn), deferrable);
         Box::pin(async move { answer.await.map(txn_outcome) })
     }
 
-    fn submit(&self, command: &Command) -> BoxFuture<Result<CommandOutcome, StoreError>> {
-        self.submit_with_priority(command, false)
-    }
-
-    fn submit_with_priority(
-        &self,
-        command: &Command,
-        deferrable: bool,
-    ) -> BoxFuture<Result<CommandOutcome, StoreError>> {
+    fn submit(&self, command: &Command, deferrable: bool) -> BoxFuture<Result<CommandOutcome, StoreError>> {
         let command = match encode_command(command) {
             Ok(command) => command,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
@@ -322,6 +289,20 @@ impl LocalStore {
     }
 }
 
+fn disk_error(dir: &Path, error: DiskError) -> OpenError {
+    OpenError::Data { dir: dir.to_owned(), source: knarr_replica::OpenError::Log(error.into()) }
+}
+
+/// Opens a directory, and locks it until the returned guard is dropped.
+fn lock_directory(dir: &Path) -> Result<(DirectoryDisk, Box<dyn Send>), OpenError> {
+    let disk = DirectoryDisk::open(dir).map_err(|error| disk_error(dir, error))?;
+    match disk.lock("lock") {
+        Ok(lock) => Ok((disk, lock)),
+        Err(DiskError { kind: DiskErrorKind::Locked, .. }) => Err(OpenError::Locked { dir: dir.to_owned() }),
+        Err(error) => Err(disk_error(dir, error)),
+    }
+}
+
 fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>, knarr_replica::OpenError> {
     let mut raft = knarr_raft::Options::single_member();
     raft.log.segment_bytes = options.segment_bytes;
@@ -337,7 +318,7 @@ fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>
         raft,
         snapshot_log_bytes_min: options.snapshot_log_bytes_min,
         level: options.level,
-        spread: run_in_parallel,
+        run_jobs: run_in_parallel,
     };
     Replica::open(disk, options, Box::new(rng))
 }
@@ -403,8 +384,8 @@ fn start_transport(
         .map_err(failed)
 }
 
-/// Queues the proposal if there is space. A closed store drops it, which notifies its writer. Proposals without an
-/// outcome count too: while nothing is committed, the queue does not grow.
+/// Queues the proposal, or returns false if too many are uncommitted. A closed store drops the proposal, which notifies
+/// its writer.
 fn try_enqueue(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     let mut queue = shared.queue.lock();
     if queue.closed {
@@ -479,12 +460,12 @@ impl Store for LocalStore {
     }
 
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {
-        let answer = self.submit(&Command::Compact { space, revision });
+        let answer = self.submit(&Command::Compact { space, revision }, false);
         Box::pin(async move { answer.await.map(|_| ()) })
     }
 
     fn lease_grant(&self, lease: u64, seconds: i64) -> BoxFuture<Result<(), StoreError>> {
-        let answer = self.submit(&Command::LeaseGrant { lease, seconds });
+        let answer = self.submit(&Command::LeaseGrant { lease, seconds }, false);
         let shared = self.shared.clone();
         Box::pin(async move {
             answer.await?;
@@ -494,7 +475,7 @@ impl Store for LocalStore {
     }
 
     fn lease_revoke(&self, lease: u64) -> BoxFuture<Result<(), StoreError>> {
-        let answer = self.submit(&Command::LeaseRevoke { lease });
+        let answer = self.submit(&Command::LeaseRevoke { lease }, false);
         let shared = self.shared.clone();
         Box::pin(async move {
             answer.await?;

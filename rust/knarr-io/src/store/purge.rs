@@ -7,8 +7,7 @@ use crate::store::LocalStore;
 
 /// The interval for checking whether the old files are gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How many snapshots a purge tries. One fails to cover the old segments if the disk is full, or if their last entries
-/// are not committed.
+/// Maximum snapshots per purge. An attempt fails if the disk is full, or the old log has uncommitted entries.
 const SNAPSHOTS_MAX: usize = 5;
 
 impl LocalStore {
@@ -46,7 +45,7 @@ impl LocalStore {
         Err(std::io::Error::other("no snapshot covers the old log yet: the disk is full, or the group has no leader"))
     }
 
-    fn check_open(&self) -> std::io::Result<()> {
+    pub(super) fn check_open(&self) -> std::io::Result<()> {
         if self.shared.open.load(Ordering::SeqCst) { Ok(()) } else { Err(std::io::Error::other("the store is closed")) }
     }
 }

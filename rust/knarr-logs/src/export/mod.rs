@@ -56,7 +56,7 @@ pub struct BatchSummary {
 }
 
 impl Export {
-    /// `saved`: an earlier result of `saved_positions`, or None to begin with the oldest line.
+    /// Creates an export that resumes at `saved`, a result of `saved_positions`, or starts at the oldest line.
     pub fn new(store: Arc<Store>, encoding: Encoding, saved: Option<&[u8]>) -> serde_json::Result<Export> {
         let acknowledged: Positions = saved.map(serde_json::from_slice).transpose()?.unwrap_or_default();
         let reader = Reader::resume(store.clone(), acknowledged.clone());

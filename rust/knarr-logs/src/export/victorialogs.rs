@@ -31,7 +31,7 @@ const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
 
 pub(super) fn to_resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels"]);
-    // All labels again in one field, because VictoriaLogs cannot tell an empty field from a missing one.
+    // Repeat all labels in one field, because VictoriaLogs cannot tell an empty field from a missing one.
     resource.attributes.extend([
         KeyValue::text("knarr.format", FORMAT),
         KeyValue::text("knarr.labels", json!(source.labels).to_string()),
@@ -51,8 +51,7 @@ pub(super) fn to_log_record(number: u64, line: Line<'_>) -> LogRecord {
     LogRecord::new(line, &text[..end], base64, attributes)
 }
 
-/// If all messages of a block look like numbers, addresses or times, VictoriaLogs stores their values. It then returns
-/// `1.5` for `1.50`. Small integers are written only one way.
+/// Whether VictoriaLogs may normalize the text as a number, address or time, and return `1.5` for `1.50`.
 fn may_be_reformatted(text: &str) -> bool {
     let is_plain_integer = text.len() < 10 && text.parse::<u32>().is_ok() && !text.starts_with(['0', '+']);
     text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._: TZeE".contains(&byte))
@@ -126,8 +125,8 @@ impl StoredSource {
             container: self.container.clone(),
             attempt: self.attempt.parse().unwrap_or_default(),
             image: self.image.clone(),
-            owners: serde_json::from_str(&self.owners).unwrap_or_default(),
-            labels: serde_json::from_str(&self.labels).unwrap_or_default(),
+            owners: serde_json::from_slice(self.owners.as_bytes()).unwrap_or_default(),
+            labels: serde_json::from_slice(self.labels.as_bytes()).unwrap_or_default(),
             component: self.component.clone(),
             lacks_details: false,
         }

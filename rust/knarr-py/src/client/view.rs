@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use knarr_view::{Atom, Error, Feed, Mapping, Pool, Record, Selector, SubscriptionId, Uid};
+use knarr_view::{Atom, Error, Feed, Mapping, Pool, Receiver, Record, Selector, SubscriptionId, Uid};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyValueError};
 use pyo3::prelude::*;

@@ -6,10 +6,10 @@ use crate::plugins::SCORE_MAX;
 use crate::pod::SchedulingConstraints;
 use crate::profile::ScoringStrategy;
 
-pub fn score(fit: &ScoringStrategy, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
+pub fn score(fit: &ScoringStrategy, nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i64 {
     let i = at.index();
-    let cpu = (nodes.milli_cpu[i], nodes.nonzero_milli_cpu[i].saturating_add(demands.nonzero.0), fit.cpu);
-    let memory = (nodes.memory[i], nodes.nonzero_memory[i].saturating_add(demands.nonzero.1), fit.memory);
+    let cpu = (nodes.milli_cpu[i], nodes.nonzero_milli_cpu[i].saturating_add(constraints.nonzero.0), fit.cpu);
+    let memory = (nodes.memory[i], nodes.nonzero_memory[i].saturating_add(constraints.nonzero.1), fit.memory);
     let (mut sum, mut weights) = (0, 0);
     for (total, requested, weight) in [cpu, memory] {
         if total == 0 {

@@ -5,14 +5,14 @@ use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::SCORE_MAX;
 use crate::pod::SchedulingConstraints;
 
-pub fn applies(demands: &SchedulingConstraints) -> bool {
-    demands.requests.milli_cpu != 0 || demands.requests.memory != 0
+pub fn applies(constraints: &SchedulingConstraints) -> bool {
+    constraints.requests.milli_cpu != 0 || constraints.requests.memory != 0
 }
 
-pub fn score(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
+pub fn score(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i64 {
     let i = at.index();
-    let cpu = fraction(nodes.milli_cpu[i], nodes.used_milli_cpu[i].saturating_add(demands.requests.milli_cpu));
-    let memory = fraction(nodes.memory[i], nodes.used_memory[i].saturating_add(demands.requests.memory));
+    let cpu = fraction(nodes.milli_cpu[i], nodes.used_milli_cpu[i].saturating_add(constraints.requests.milli_cpu));
+    let memory = fraction(nodes.memory[i], nodes.used_memory[i].saturating_add(constraints.requests.memory));
     // the standard deviation of two values is half of their difference; that of one value is 0
     let deviation = match (cpu, memory) {
         (Some(cpu), Some(memory)) => ((cpu - memory) / 2.0).abs(),

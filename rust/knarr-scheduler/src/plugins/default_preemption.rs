@@ -16,7 +16,7 @@ use crate::state::{Request, State};
 /// The pods to evict on a node, the most important first.
 pub struct Victims<'p> {
     pub pods: Vec<&'p Pod>,
-    /// How many of them violate a budget.
+    /// The number of victims whose eviction violates a budget.
     pub violations: usize,
 }
 
@@ -25,8 +25,7 @@ pub fn candidates_wanted(profile: &Profile, nodes: usize) -> usize {
     (nodes * profile.candidates_percent / 100).max(profile.candidates_min)
 }
 
-/// The smallest set of `lower` that must be evicted so that the pod fits on the node. Errors: what is lacking even
-/// without all of them.
+/// Picks the fewest pods of `lower` to evict. Fails with the filters' reasons if evicting all would not help.
 pub fn select_victims<'p>(
     state: &mut State,
     at: Ordinal,
@@ -34,18 +33,18 @@ pub fn select_victims<'p>(
     mut lower: Vec<&'p Pod>,
     budgets: &Budgets,
 ) -> Result<Victims<'p>, Vec<Reason>> {
-    // Save the stamp: all pods are put back afterwards, so the node's cached scores stay valid.
-    let stamp = state.nodes.stamp[at.index()];
+    // Save the generation: all pods are put back afterwards, so the node's cached scores stay valid.
+    let generation = state.nodes.generation[at.index()];
     state.relations.is_simulating = true;
     lower.iter().for_each(|pod| state.add_pod_load(at, pod, -1));
     if !fits(state, at, request) {
         let reasons = rejection_reasons(state, at, request);
         lower.iter().for_each(|pod| state.add_pod_load(at, pod, 1));
         state.relations.is_simulating = false;
-        state.nodes.stamp[at.index()] = stamp;
+        state.nodes.generation[at.index()] = generation;
         return Err(reasons);
     }
-    lower.sort_by_key(|pod| importance_key(pod));
+    sort_by_importance(&mut lower);
     let (protected, others) = budgets.partition(lower);
     let mut stays = |pod: &&Pod| {
         state.add_pod_load(at, pod, 1);
@@ -60,8 +59,8 @@ pub fn select_victims<'p>(
     pods.extend(others.into_iter().filter(|pod| !stays(pod)));
     pods.iter().for_each(|pod| state.add_pod_load(at, pod, 1));
     state.relations.is_simulating = false;
-    state.nodes.stamp[at.index()] = stamp;
-    pods.sort_by_key(|pod| importance_key(pod));
+    state.nodes.generation[at.index()] = generation;
+    sort_by_importance(&mut pods);
     Ok(Victims { pods, violations })
 }
 
@@ -69,9 +68,9 @@ fn fits(state: &State, at: Ordinal, request: &Request) -> bool {
     passes_load_filters(state, at, request) && state.relations.allows_node(&request.rules, at.index())
 }
 
-/// More important pods sort lower: by priority, then by running time.
-fn importance_key(pod: &Pod) -> (Reverse<i64>, i64) {
-    (Reverse(pod.priority), pod.started)
+/// Puts the most important pods first: by priority, then by running time.
+fn sort_by_importance(pods: &mut [&Pod]) {
+    pods.sort_by_key(|pod| (Reverse(pod.priority), pod.started));
 }
 
 /// Violated budgets, the highest priority, the sum of all priorities, the number of pods, and how long the most

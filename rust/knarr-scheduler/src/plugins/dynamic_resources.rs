@@ -2,6 +2,6 @@
 
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(demands: &SchedulingConstraints) -> bool {
-    !demands.devices
+pub fn passes(constraints: &SchedulingConstraints) -> bool {
+    !constraints.devices
 }

@@ -16,21 +16,19 @@ use crate::relations::{CountedPods, FamilyKey, Preferences, Relations, Rules, Ta
 
 /// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
 pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut Rules) {
-    let of = |role: TermKind| pod.ties.terms.iter().filter(move |term| term.role == role);
-    let near: Arc<[PodSelector]> = of(TermKind::Near).map(|term| term.who.clone()).collect();
+    let of = |role: TermKind| pod.inter_pod.terms.iter().filter(move |term| term.role == role);
+    let near: Arc<[PodSelector]> = of(TermKind::RequiredAffinity).map(|term| term.pod_selector.clone()).collect();
     let namespace = relations.labels_of(&pod.namespace);
-    rules.first = near.iter().all(|who| who.selects(&pod.namespace, namespace, &pod.labels));
-    for term in of(TermKind::Near) {
-        rules.affinity.push(
-            relations
-                .tally_of(TallyDefinition::by_topology(term.topology.clone(), CountedPods::Selected(near.clone()))),
-        );
+    rules.first = near.iter().all(|pod_selector| pod_selector.selects(&pod.namespace, namespace, &pod.labels));
+    for term in of(TermKind::RequiredAffinity) {
+        let pods = CountedPods::Selected(near.clone());
+        rules.affinity.push(relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods)));
     }
-    for term in of(TermKind::Apart) {
-        let pods = CountedPods::Selected(Arc::new([term.who.clone()]));
+    for term in of(TermKind::RequiredAntiAffinity) {
+        let pods = CountedPods::Selected(Arc::new([term.pod_selector.clone()]));
         rules.anti_affinity.push(relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods)));
     }
-    let excluding = relations.matching_terms(pod, |role| role == TermKind::Apart);
+    let excluding = relations.matching_terms(pod, |role| role == TermKind::RequiredAntiAffinity);
     rules.existing_anti_affinity.extend(excluding.into_iter().map(|(_, tally)| tally));
 }
 
@@ -41,9 +39,9 @@ pub fn add_preferences(
     pod: &FamilyKey,
     preferences: &mut Preferences,
 ) {
-    for term in &pod.ties.terms {
-        if let TermKind::Prefers(weight) = term.role {
-            let pods = CountedPods::Selected(Arc::new([term.who.clone()]));
+    for term in &pod.inter_pod.terms {
+        if let TermKind::Preferred(weight) = term.role {
+            let pods = CountedPods::Selected(Arc::new([term.pod_selector.clone()]));
             let tally = relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods));
             preferences.weighted.push((weight, tally));
         }
@@ -51,8 +49,8 @@ pub fn add_preferences(
     if settings.ignore_preferences_of_others && preferences.weighted.is_empty() {
         return;
     }
-    for (role, tally) in relations.matching_terms(pod, |role| role != TermKind::Apart) {
-        let weight = if let TermKind::Prefers(weight) = role { weight } else { settings.hard_affinity_weight };
+    for (role, tally) in relations.matching_terms(pod, |role| role != TermKind::RequiredAntiAffinity) {
+        let weight = if let TermKind::Preferred(weight) = role { weight } else { settings.hard_affinity_weight };
         if weight != 0 {
             preferences.weighted.push((weight, tally));
         }

@@ -32,33 +32,40 @@ use crate::state::{Request, State};
 pub const SCORE_MAX: i64 = 100;
 
 /// Why a node's own properties exclude it, according to one plugin.
-fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Option<Reason> {
+fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Option<Reason> {
     let unless = |passes: bool, reason: Reason| (!passes).then_some(reason);
     match plugin {
-        Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, demands), Reason::Unschedulable),
-        Plugin::NodeName => unless(node_name::passes(nodes, at, demands), Reason::NodeName),
-        Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, demands), Reason::Taint),
-        Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, demands), Reason::Affinity),
-        Plugin::VolumeBinding => volume_binding::bound_failure(nodes, at, demands),
-        Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, demands), Reason::VolumeZone),
-        Plugin::DynamicResources => unless(dynamic_resources::passes(demands), Reason::Devices),
+        Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, constraints), Reason::Unschedulable),
+        Plugin::NodeName => unless(node_name::passes(nodes, at, constraints), Reason::NodeName),
+        Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, constraints), Reason::Taint),
+        Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, constraints), Reason::Affinity),
+        Plugin::VolumeBinding => volume_binding::bound_failure(nodes, at, constraints),
+        Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, constraints), Reason::VolumeZone),
+        Plugin::DynamicResources => unless(dynamic_resources::passes(constraints), Reason::Devices),
         _ => None,
     }
 }
 
 /// Whether a node's own properties allow a class of pods. The results are kept in a bitmap.
-pub fn passes_static_filters(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
+pub fn passes_static_filters(
+    profile: &Profile,
+    nodes: &Nodes,
+    at: Ordinal,
+    constraints: &SchedulingConstraints,
+) -> bool {
     let mut enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
-    enabled.all(|(plugin, ..)| static_failure(*plugin, nodes, at, demands).is_none())
+    enabled.all(|(plugin, ..)| static_failure(*plugin, nodes, at, constraints).is_none())
 }
 
 /// Whether a node has room now. Relations between pods are not checked here.
 pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> bool {
     let State { profile, nodes, .. } = state;
-    let demands = &*request.demands;
-    (demands.ports.is_empty() || !profile.is_enabled(Plugin::NodePorts) || node_ports::passes(nodes, at, demands))
-        && (!profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, demands))
-        && (demands.disks.is_empty() && request.exclusive.is_empty()
+    let constraints = &*request.constraints;
+    (constraints.ports.is_empty()
+        || !profile.is_enabled(Plugin::NodePorts)
+        || node_ports::passes(nodes, at, constraints))
+        && (!profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, constraints))
+        && (constraints.disks.is_empty() && request.exclusive.is_empty()
             || !profile.is_enabled(Plugin::VolumeRestrictions)
             || volume_restrictions::rejection_reason(state, at, request).is_none())
         && (!profile.is_enabled(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
@@ -69,28 +76,27 @@ pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> boo
 /// Returns the reasons of the first plugin that rejects the node, or none if it fits.
 pub fn rejection_reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
     let State { profile, nodes, relations, .. } = state;
-    let Request { demands, rules, .. } = request;
+    let Request { constraints, rules, .. } = request;
     let of = |plugin: Plugin| -> Vec<Reason> {
         let one = match plugin {
-            Plugin::NodePorts => (!node_ports::passes(nodes, at, demands)).then_some(Reason::Ports),
-            Plugin::NodeResourcesFit => return node_resources_fit::insufficient_resources(nodes, at, demands),
+            Plugin::NodePorts => (!node_ports::passes(nodes, at, constraints)).then_some(Reason::Ports),
+            Plugin::NodeResourcesFit => return node_resources_fit::insufficient_resources(nodes, at, constraints),
             Plugin::VolumeRestrictions => volume_restrictions::rejection_reason(state, at, request),
             Plugin::NodeVolumeLimits => {
                 (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
             }
             Plugin::VolumeBinding => {
-                let bound = volume_binding::bound_failure(nodes, at, demands);
+                let bound = volume_binding::bound_failure(nodes, at, constraints);
                 return bound.into_iter().chain(volume_binding::unbound_failure(state, at, request)).collect();
             }
             Plugin::PodTopologySpread => pod_topology_spread::rejection_reason(relations, rules, at.index()),
             Plugin::InterPodAffinity => inter_pod_affinity::rejection_reason(relations, rules, at.index()),
-            _ => static_failure(plugin, nodes, at, demands),
+            _ => static_failure(plugin, nodes, at, constraints),
         };
         one.into_iter().collect()
     };
     let enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
-    let others =
-        || request.rejecting_plugin(at).map(|opinion| Reason::Other(opinion.why.clone())).into_iter().collect();
+    let others = || request.rejecting_plugin(at).map(|result| Reason::Other(result.why.clone())).into_iter().collect();
     enabled.map(|(plugin, ..)| of(*plugin)).find(|reasons| !reasons.is_empty()).unwrap_or_else(others)
 }
 

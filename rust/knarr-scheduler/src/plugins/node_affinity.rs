@@ -3,13 +3,13 @@
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    demands.placement.selects(&nodes.name[at.index()], &nodes.labels[at.index()])
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    constraints.placement.selects(&nodes.name[at.index()], &nodes.labels[at.index()])
 }
 
 /// The sum of the weights of the matching preferred terms; to be normalized.
-pub fn score(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
+pub fn score(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i64 {
     let (labels, name) = (&nodes.labels[at.index()], &nodes.name[at.index()]);
-    let prefers = demands.preferred.iter().filter(|(_, term)| term.matches(name, labels));
+    let prefers = constraints.preferred.iter().filter(|(_, term)| term.matches(name, labels));
     prefers.map(|(weight, _)| *weight).sum()
 }

@@ -3,6 +3,6 @@
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    demands.placement.allows_node_name(&nodes.name[at.index()])
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    constraints.placement.allows_node_name(&nodes.name[at.index()])
 }

@@ -5,9 +5,9 @@ use knarr_pod::HostPort;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
     let taken = &nodes.ports[at.index()];
-    demands.ports.iter().all(|wanted| {
+    constraints.ports.iter().all(|wanted| {
         let key = |address: &str| (wanted.port, wanted.protocol.clone(), address.into());
         // The empty address stands for all addresses, and sorts first.
         let first = taken.range(key("")..).next().map(|(key, _)| key.clone());

@@ -7,8 +7,8 @@ use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::Reason;
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    let (i, requests) = (at.index(), &demands.requests);
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    let (i, requests) = (at.index(), &constraints.requests);
     let fits = |request: i64, total: i64, used: i64| request == 0 || request <= total.saturating_sub(used);
     nodes.pods[i] < nodes.pods_max[i]
         && fits(requests.milli_cpu, nodes.milli_cpu[i], nodes.used_milli_cpu[i])
@@ -21,20 +21,20 @@ pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bo
 }
 
 /// Whether the pod would fit on the node if it were empty.
-pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    let (i, requests) = (at.index(), &demands.requests);
+pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    let (i, requests) = (at.index(), &constraints.requests);
     requests.milli_cpu <= nodes.milli_cpu[i]
         && requests.memory <= nodes.memory[i]
         && requests.storage <= nodes.storage[i]
         && requests.scalar.iter().all(|(name, request)| *request <= nodes.scalar_resource(at, name).0)
 }
 
-/// A pod can request 100,000 resources, and the reasons are collected for every node.
+/// Limits the reasons collected per node, because a pod can request 100,000 resources.
 const REASONS_MAX: usize = 64;
 
 /// The first insufficient resources, in kube-scheduler's order.
-pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Vec<Reason> {
-    let (i, requests) = (at.index(), &demands.requests);
+pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Vec<Reason> {
+    let (i, requests) = (at.index(), &constraints.requests);
     let mut found = Vec::new();
     if nodes.pods[i] >= nodes.pods_max[i] {
         found.push(Reason::TooManyPods);

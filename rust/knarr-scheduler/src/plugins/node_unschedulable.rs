@@ -6,6 +6,6 @@ use crate::pod::SchedulingConstraints;
 /// The taint that corresponds to cordoning.
 const KEY: &str = "node.kubernetes.io/unschedulable";
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    !nodes.unschedulable[at.index()] || demands.placement.tolerates(KEY, "", "NoSchedule")
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    !nodes.unschedulable[at.index()] || constraints.placement.tolerates(KEY, "", "NoSchedule")
 }

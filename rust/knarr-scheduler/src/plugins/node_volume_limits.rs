@@ -5,5 +5,5 @@ use crate::nodes::Ordinal;
 use crate::state::{Request, State};
 
 pub fn passes(state: &State, at: Ordinal, request: &Request) -> bool {
-    request.attaches.is_empty() || state.volumes.may_attach(&state.nodes.name[at.index()], &request.attaches)
+    request.to_attach.is_empty() || state.volumes.may_attach(&state.nodes.name[at.index()], &request.to_attach)
 }

@@ -15,7 +15,7 @@ use crate::topology::NO_DOMAIN;
 
 /// The constraints of a pod, or the default ones with the selector of its Services and its controller.
 fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<Constraint> {
-    let own = &pod.ties.spread;
+    let own = &pod.inter_pod.spread;
     let defaults = &settings.default_constraints;
     if !own.is_empty() || defaults.is_empty() {
         return own.clone();
@@ -24,7 +24,7 @@ fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &Fami
     for service in relations.selectors(&pod.namespace, "Service").filter(|selector| selector.matches(&*pod.labels)) {
         selector = selector.and(service);
     }
-    if let Some(of_owner) = pod.ties.owner.as_ref().and_then(|owner| relations.selector(&pod.namespace, owner)) {
+    if let Some(of_owner) = pod.inter_pod.owner.as_ref().and_then(|owner| relations.selector(&pod.namespace, owner)) {
         selector = selector.and(of_owner);
     }
     if selector.is_everything() {
@@ -33,8 +33,8 @@ fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &Fami
     let with = |constraint: &Constraint| {
         let same = defaults.iter().filter(|each| each.soft == constraint.soft);
         let keys = if settings.system_defaults { Vec::new() } else { same.map(|c| c.topology.clone()).collect() };
-        let among = NodeFilter { keys, ..pod.ties.among.clone() };
-        Constraint { selector: selector.clone(), among, ..constraint.clone() }
+        let node_filter = NodeFilter { keys, ..pod.inter_pod.node_filter.clone() };
+        Constraint { selector: selector.clone(), node_filter, ..constraint.clone() }
     };
     defaults.iter().map(with).collect()
 }
@@ -44,10 +44,10 @@ pub fn add_rules(relations: &mut Relations, settings: &InterPodSettings, pod: &F
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| !constraint.soft) {
         let own = constraint.selector.matches(&*pod.labels);
         rules.spread.push(relations.tally_of(TallyDefinition {
-            pods: CountedPods::Living(pod.namespace.clone(), constraint.selector),
+            pods: CountedPods::NotTerminating(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node: false,
-            among: constraint.among,
+            node_filter: constraint.node_filter,
             skew: Some(Skew { max: constraint.max_skew, own, domains_min: constraint.domains_min }),
         }));
     }
@@ -60,18 +60,18 @@ pub fn add_preferences(
     pod: &FamilyKey,
     preferences: &mut Preferences,
 ) {
-    preferences.all_labels = !(pod.ties.spread.is_empty() && settings.system_defaults);
+    preferences.all_labels = !(pod.inter_pod.spread.is_empty() && settings.system_defaults);
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| constraint.soft) {
         // kube-scheduler counts the pods of the node itself, not those of its hostname.
         let by_node = constraint.topology == HOSTNAME;
         let tally = relations.tally_of(TallyDefinition {
-            pods: CountedPods::Living(pod.namespace.clone(), constraint.selector),
+            pods: CountedPods::NotTerminating(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node,
-            among: if by_node { NodeFilter::default() } else { constraint.among },
+            node_filter: if by_node { NodeFilter::default() } else { constraint.node_filter },
             skew: None,
         });
-        preferences.even.push(SoftConstraint { tally, max_skew: constraint.max_skew, by_node });
+        preferences.soft_spread.push(SoftConstraint { tally, max_skew: constraint.max_skew, by_node });
     }
 }
 
@@ -99,12 +99,13 @@ pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Opti
 /// because each domain has fewer pods.
 pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal], scores: &mut Vec<i64>) {
     scores.clear();
-    let columns: Vec<_> = preferences.even.iter().map(|even| (even, relations.tally(even.tally))).collect();
+    let columns: Vec<_> =
+        preferences.soft_spread.iter().map(|soft_spread| (soft_spread, relations.tally(soft_spread.tally))).collect();
     let is_scored = |at: usize| !preferences.all_labels || columns.iter().all(|(_, (_, c))| c.domain[at] != NO_DOMAIN);
     let scored: Vec<bool> = nodes.iter().map(|at| is_scored(at.index())).collect();
     let mut sums = vec![0.0; nodes.len()];
-    for (even, (tally, column)) in columns {
-        let domains = if even.by_node {
+    for (soft_spread, (tally, column)) in columns {
+        let domains = if soft_spread.by_node {
             scored.iter().filter(|scored| **scored).count()
         } else {
             let mut seen = FixedBitSet::with_capacity(column.members.len() + 1);
@@ -116,7 +117,8 @@ pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal]
         let weight = ((domains + 2) as f64).ln();
         for (sum, at) in sums.iter_mut().zip(nodes) {
             if column.domain[at.index()] != NO_DOMAIN {
-                *sum += tally.count_in_domain_of(column, at.index()) as f64 * weight + (even.max_skew - 1) as f64;
+                *sum +=
+                    tally.count_in_domain_of(column, at.index()) as f64 * weight + (soft_spread.max_skew - 1) as f64;
             }
         }
     }

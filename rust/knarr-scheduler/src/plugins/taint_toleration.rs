@@ -4,12 +4,12 @@
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
-    demands.placement.tolerates_all(&nodes.taints[at.index()], &["NoSchedule", "NoExecute"])
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
+    constraints.placement.tolerates_all(&nodes.taints[at.index()], &["NoSchedule", "NoExecute"])
 }
 
 /// The number of untolerated PreferNoSchedule taints; to be normalized in reverse.
-pub fn score(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i64 {
+pub fn score(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i64 {
     let prefer = nodes.taints[at.index()].iter().filter(|taint| taint.effect == "PreferNoSchedule");
-    prefer.filter(|taint| !demands.placement.tolerates(&taint.key, &taint.value, &taint.effect)).count() as i64
+    prefer.filter(|taint| !constraints.placement.tolerates(&taint.key, &taint.value, &taint.effect)).count() as i64
 }

@@ -8,8 +8,8 @@ use crate::profile::Plugin;
 use crate::state::{Request, State};
 
 /// Why a node cannot access the volumes of the bound claims.
-pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> Option<Reason> {
-    demands.volumes.iter().find_map(|reach| match reach {
+pub fn bound_failure(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Option<Reason> {
+    constraints.volumes.iter().find_map(|reach| match reach {
         VolumeAffinity::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
         VolumeAffinity::Missing => Some(Reason::VolumeMissing),
     })

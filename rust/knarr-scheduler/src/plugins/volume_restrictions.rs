@@ -8,7 +8,7 @@ use crate::state::{Request, State};
 /// Why the pod's volumes cannot be used on a node now.
 pub fn rejection_reason(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
     let taken = &state.nodes.disks[at.index()];
-    if request.demands.disks.iter().any(|wanted| taken.keys().any(|disk| disk.conflicts_with(wanted))) {
+    if request.constraints.disks.iter().any(|wanted| taken.keys().any(|disk| disk.conflicts_with(wanted))) {
         return Some(Reason::DiskInUse);
     }
     let is_used = |claim| state.volumes.attachments.is_used(claim);

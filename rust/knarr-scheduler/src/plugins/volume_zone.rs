@@ -5,9 +5,9 @@
 use knarr_value::{Str, Value};
 
 use crate::nodes::{Nodes, Ordinal};
+use crate::pod::spread::ZONE;
 use crate::pod::{SchedulingConstraints, label};
 
-const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
 /// The zone and region labels, each with its current name.
 const LABELS: [(&str, &str); 4] = [
@@ -29,12 +29,12 @@ pub fn zones(labels: &Value) -> Vec<(Str, Vec<Str>)> {
     LABELS.iter().filter_map(zone).collect()
 }
 
-pub fn passes(nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> bool {
+pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
     let labels = &nodes.labels[at.index()];
-    if demands.zones.is_empty() || LABELS.iter().all(|(key, _)| label(labels, key).is_none()) {
+    if constraints.zones.is_empty() || LABELS.iter().all(|(key, _)| label(labels, key).is_none()) {
         return true;
     }
-    demands.zones.iter().all(|(key, zones)| {
+    constraints.zones.iter().all(|(key, zones)| {
         let today = LABELS.iter().find(|(each, _)| each == key).map_or(key.as_str(), |(_, today)| today);
         let zone = label(labels, key).or_else(|| label(labels, today));
         zone.is_some_and(|zone| zones.iter().any(|each| each == zone))

@@ -16,10 +16,10 @@ pub struct PodSelector {
 /// Whether a term is required affinity, required anti-affinity or a preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TermKind {
-    Near,
-    Apart,
+    RequiredAffinity,
+    RequiredAntiAffinity,
     /// The weight of a preferred term; negative for anti-affinity.
-    Prefers(i64),
+    Preferred(i64),
 }
 
 /// A term in the spec of a pod.
@@ -27,7 +27,7 @@ pub enum TermKind {
 pub struct AffinityTerm {
     pub role: TermKind,
     pub topology: Str,
-    pub who: PodSelector,
+    pub pod_selector: PodSelector,
     /// The number of identical earlier terms in the spec. Keeps duplicates distinct, so that each is counted.
     nth: usize,
 }
@@ -41,7 +41,7 @@ impl PodSelector {
         };
         let selects_namespaces = term.get("namespaceSelector").is_some_and(|selector| !selector.is_null());
         let mut namespaces = if given.is_empty() && !selects_namespaces { vec![Str::from(namespace)] } else { given };
-        namespaces.sort();
+        namespaces.sort_unstable();
         PodSelector { namespaces, namespaces_with: selector("namespaceSelector"), labels: selector("labelSelector") }
     }
 
@@ -59,25 +59,29 @@ impl PodSelector {
 /// All terms in a PodSpec.
 pub fn parse_terms(spec: &Value, namespace: &str) -> Vec<AffinityTerm> {
     let mut found = Vec::new();
-    for (field, role, sign) in [("podAffinity", TermKind::Near, 1), ("podAntiAffinity", TermKind::Apart, -1)] {
+    for (field, role, sign) in
+        [("podAffinity", TermKind::RequiredAffinity, 1), ("podAntiAffinity", TermKind::RequiredAntiAffinity, -1)]
+    {
         let Some(affinity) = spec.path(&["affinity", field]) else { continue };
-        let carried = |role: TermKind, term: &Value| AffinityTerm {
+        let to_term = |role: TermKind, term: &Value| AffinityTerm {
             role,
             topology: Str::from(term.str_at(&["topologyKey"])),
-            who: PodSelector::of(term, namespace),
+            pod_selector: PodSelector::of(term, namespace),
             nth: 0,
         };
         let required = list_field(affinity, "requiredDuringSchedulingIgnoredDuringExecution");
-        found.extend(required.iter().map(|term| carried(role, term)));
+        found.extend(required.iter().map(|term| to_term(role, term)));
         for each in list_field(affinity, "preferredDuringSchedulingIgnoredDuringExecution") {
             let weight = each.get("weight").and_then(Value::as_i64).unwrap_or(0);
-            found.extend(each.get("podAffinityTerm").map(|term| carried(TermKind::Prefers(sign * weight), term)));
+            found.extend(each.get("podAffinityTerm").map(|term| to_term(TermKind::Preferred(sign * weight), term)));
         }
     }
     found.truncate(LIST_MAX + 1);
     for at in 1..found.len() {
-        let AffinityTerm { role, topology, who, .. } = &found[at];
-        let is_equal = |term: &&AffinityTerm| term.role == *role && term.topology == *topology && term.who == *who;
+        let AffinityTerm { role, topology, pod_selector, .. } = &found[at];
+        let is_equal = |term: &&AffinityTerm| {
+            term.role == *role && term.topology == *topology && term.pod_selector == *pod_selector
+        };
         found[at].nth = found[..at].iter().filter(is_equal).count();
     }
     found

@@ -8,7 +8,7 @@ use knarr_value::{LabelSelector, Str, Value};
 use super::{LIST_MAX, label, list_field};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// One constraint of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,8 +17,8 @@ pub struct Constraint {
     pub topology: Str,
     pub selector: LabelSelector,
     pub domains_min: i64,
-    pub among: NodeFilter,
-    /// ScheduleAnyway: it affects the score only.
+    pub node_filter: NodeFilter,
+    /// True for ScheduleAnyway, which affects only the score.
     pub soft: bool,
 }
 
@@ -40,7 +40,7 @@ pub fn system_defaults() -> Vec<Constraint> {
         topology: Str::from(topology),
         selector: LabelSelector::nothing(),
         domains_min: 1,
-        among: NodeFilter::default(),
+        node_filter: NodeFilter::default(),
         soft: true,
     };
     vec![soft(HOSTNAME, 3), soft(ZONE, 5)]
@@ -54,7 +54,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
     }
     let all = &all[..all.len().min(LIST_MAX + 1)];
     let selected = node_selection(spec);
-    let tolerated = Arc::new(tolerations_of(spec));
+    let tolerated = Arc::new(Placement { tolerations: Placement::from_spec(spec).tolerations, ..Placement::default() });
     let is_soft = |constraint: &Value| constraint.str_at(&["whenUnsatisfiable"]) == "ScheduleAnyway";
     let one = |constraint: &Value| {
         let soft = is_soft(constraint);
@@ -71,7 +71,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
             .filter(|each| is_soft(each) == soft)
             .map(|each| Str::from(each.str_at(&["topologyKey"])))
             .collect();
-        keys.sort();
+        keys.sort_unstable();
         let policy = |field: &str, default: &str| match constraint.str_at(&[field]) {
             "" => default == "Honor",
             given => given == "Honor",
@@ -81,7 +81,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
             topology: Str::from(constraint.str_at(&["topologyKey"])),
             selector: selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing),
             domains_min: number("minDomains"),
-            among: NodeFilter {
+            node_filter: NodeFilter {
                 selected: selected.clone().filter(|_| policy("nodeAffinityPolicy", "Honor")),
                 tolerated: policy("nodeTaintsPolicy", "Ignore").then(|| tolerated.clone()),
                 keys,
@@ -97,8 +97,4 @@ pub fn node_selection(spec: &Value) -> Option<Arc<Placement>> {
     let Placement { selector, required, .. } = Placement::from_spec(spec);
     let selects = !selector.is_empty() || required.is_some();
     selects.then(|| Arc::new(Placement { selector, required, ..Placement::default() }))
-}
-
-fn tolerations_of(spec: &Value) -> Placement {
-    Placement { tolerations: Placement::from_spec(spec).tolerations, ..Placement::default() }
 }

@@ -12,8 +12,8 @@ use crate::profile::{Plugin, Profile};
 impl Relations {
     /// Returns the filter rules of a family, and refreshes their tallies.
     pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
-        let moment = self.rules_version(id);
-        let is_current = |(made, of): &CacheKey| *made == moment && Arc::ptr_eq(of, profile);
+        let current_version = self.rules_version(id);
+        let is_current = |(made, of): &CacheKey| *made == current_version && Arc::ptr_eq(of, profile);
         let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
         let rules = match known {
             Some((_, rules)) => rules.clone(),
@@ -40,8 +40,8 @@ impl Relations {
 
     /// Returns the scoring preferences of a family, and refreshes their tallies.
     pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
-        let moment = self.rules_version(id);
-        let is_current = |(made, of): &CacheKey| *made == moment && Arc::ptr_eq(of, profile);
+        let current_version = self.rules_version(id);
+        let is_current = |(made, of): &CacheKey| *made == current_version && Arc::ptr_eq(of, profile);
         let known = self.families[id].preferences.as_ref().filter(|(made, _)| is_current(made));
         let preferences = match known {
             Some((_, preferences)) => preferences.clone(),
@@ -55,8 +55,9 @@ impl Relations {
                 preferences
             }
         };
-        let even = preferences.even.iter().map(|even| even.tally);
-        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally))
+        let soft_spread = preferences.soft_spread.iter().map(|soft_spread| soft_spread.tally);
+        soft_spread
+            .chain(preferences.weighted.iter().map(|(_, tally)| *tally))
             .for_each(|tally| self.refresh_tally(nodes, tally));
         preferences
     }

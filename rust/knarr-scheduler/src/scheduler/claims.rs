@@ -1,12 +1,12 @@
 //! Pods that have a node, and wait there until their claims have volumes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use knarr_base::Instant;
 
 use super::gang::GangBinding;
 use super::{Assignment, Failure, Outcome, PendingAssignment, Scheduler, key_of};
+use crate::HashMap;
 use crate::attachments::ClaimName;
 use crate::gang::GangKey;
 use crate::nodes::Ordinal;
@@ -20,7 +20,7 @@ pub(super) struct Binding {
     /// When the pod stops waiting for its volumes.
     deadline: Instant,
     /// The gang with which the pod must be bound, if any.
-    pub together: Option<GangBinding>,
+    pub gang_binding: Option<GangBinding>,
 }
 
 /// How many members of a gang wait to be bound, and whether their volumes are ready.
@@ -46,20 +46,19 @@ impl Scheduler {
         self.state.volumes.reserve(unbound, self.state.nodes.host(at))
     }
 
-    /// Takes an assigned pod out of the queue. With `together`, it is bound only when its gang is.
+    /// Takes an assigned pod out of the queue. With `gang_binding`, it is bound only when its gang is.
     pub(super) fn assign(
         &mut self,
         key: Key,
         pod: &Pod,
         at: Ordinal,
         reservations: Vec<Reservation>,
-        together: Option<GangBinding>,
+        gang_binding: Option<GangBinding>,
         now: Instant,
     ) -> Outcome {
         self.queue.remove(&key);
-        let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
-        let assignment = Assignment { namespace, name, uid, node: self.state.nodes.name[at.index()].clone() };
-        if reservations.is_empty() && together.is_none() {
+        let assignment = Assignment::new(pod, &self.state.nodes.name[at.index()]);
+        if reservations.is_empty() && gang_binding.is_none() {
             return Outcome::Assigned(assignment);
         }
         let profile = &self.profiles[self.profile_of(pod).unwrap_or(0)].0;
@@ -68,7 +67,7 @@ impl Scheduler {
             self.binding_due = Some(self.binding_due.map_or(deadline, |due| due.min(deadline)));
         }
         let choice = PendingAssignment { assignment, reservations };
-        self.binding.insert(key, Binding { choice: choice.clone(), deadline, together });
+        self.binding.insert(key, Binding { choice: choice.clone(), deadline, gang_binding });
         Outcome::Chosen(choice)
     }
 
@@ -77,7 +76,7 @@ impl Scheduler {
         self.binding.contains_key(&key_of(&assignment.namespace, &assignment.name))
     }
 
-    /// For a cluster without a binder: the pod waits no longer, and its claims keep the chosen volumes.
+    /// Ends a pod's wait but keeps its reserved volumes. Used in snapshots, which have no volume binder.
     pub(crate) fn keep_volumes(&mut self, assignment: &Assignment) {
         self.binding.remove(&key_of(&assignment.namespace, &assignment.name));
     }
@@ -111,16 +110,17 @@ impl Scheduler {
         }
         let checked: Vec<_> =
             self.binding.iter().map(|(key, each)| (key, each, self.check_binding(each, now))).collect();
-        let mut gathered: BTreeMap<&GangKey, GangReadiness> = BTreeMap::new();
+        let mut gathered: HashMap<&GangKey, GangReadiness> = HashMap::default();
         for (_, binding, verdict) in &checked {
-            let Some(together) = &binding.together else { continue };
-            let gang = gathered.entry(&together.name).or_insert(GangReadiness { members: 0, ready: true });
+            let Some(gang_binding) = &binding.gang_binding else { continue };
+            let gang = gathered.entry(&gang_binding.name).or_insert(GangReadiness { members: 0, ready: true });
             gang.members += 1;
             gang.ready &= *verdict == Ok(true);
         }
         let (mut outcomes, mut bound, mut refused, mut due) = (Vec::new(), Vec::new(), Vec::new(), None);
-        for (key, Binding { choice: PendingAssignment { assignment, .. }, deadline, together }, verdict) in checked {
-            let with = together.as_ref().and_then(|each| Some((each, gathered.get(&each.name)?)));
+        for (key, Binding { choice: PendingAssignment { assignment, .. }, deadline, gang_binding }, verdict) in checked
+        {
+            let with = gang_binding.as_ref().and_then(|each| Some((each, gathered.get(&each.name)?)));
             let enough = with.is_none_or(|(each, gang)| gang.members + self.gangs.bound_count(&each.name) >= each.min);
             match verdict {
                 Err(why) => {
@@ -137,6 +137,7 @@ impl Scheduler {
                 Ok(false) => due = Some(due.map_or(*deadline, |due: Instant| due.min(*deadline))),
             }
         }
+        drop(gathered);
         self.binding_due = due;
         for key in &bound {
             self.binding.remove(key);

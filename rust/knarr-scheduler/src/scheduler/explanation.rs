@@ -11,8 +11,7 @@ use crate::plugins;
 use crate::profile::PLUGINS;
 use crate::state::Request;
 
-/// What the plugins said about one node. Without reasons and scores, the node was not examined, because enough others
-/// had been found.
+/// The plugins' results for one node. Reasons and scores are both empty if the search ended before this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeResult {
     pub node: Str,
@@ -33,12 +32,12 @@ pub struct Explanation {
 impl Scheduler {
     /// Requests an explanation of the next decision about this pod.
     pub fn explain_next(&mut self, namespace: &str, name: &str) {
-        (self.watched, self.account) = (Some(key_of(namespace, name)), None);
+        (self.pod_to_explain, self.explanation) = (Some(key_of(namespace, name)), None);
     }
 
     /// Takes the explanation that `explain_next` requested.
     pub fn take_explanation(&mut self) -> Option<Explanation> {
-        self.account.take()
+        self.explanation.take()
     }
 
     /// Records each node's filter results and scores. Call it right after `place`, before the state changes.
@@ -63,7 +62,7 @@ impl Scheduler {
             NodeResult { node: nodes.name[index].clone(), reasons, scores }
         });
         let chosen = found.clone().map(|at| nodes.name[at.index()].clone());
-        self.account = Some(Explanation { chosen, nodes: seen.collect() });
+        self.explanation = Some(Explanation { chosen, nodes: seen.collect() });
     }
 
     /// Scores the nodes once for each plugin, with all others switched off.
@@ -82,9 +81,9 @@ impl Scheduler {
             columns.push((Str::from(*name), self.scratch.scores.clone()));
         }
         self.state.profile = profile;
-        for opinion in request.opinions.iter().flat_map(|all| all.iter()).filter(|each| !each.scores.is_empty()) {
-            let scores = feasible.iter().map(|at| opinion.score(*at)).collect();
-            columns.push((opinion.plugin.clone(), scores));
+        for result in request.opinions.iter().flat_map(|all| all.iter()).filter(|each| !each.scores.is_empty()) {
+            let scores = feasible.iter().map(|at| result.score(*at)).collect();
+            columns.push((result.plugin.clone(), scores));
         }
         columns
     }

@@ -18,13 +18,13 @@ impl Scheduler {
             state: self.state.clone(),
             queue: self.queue.clone(),
             pods: self.pods.clone(),
-            demands: self.demands.clone(),
+            constraints: self.constraints.clone(),
             labels: self.labels.clone(),
-            ties: self.ties.clone(),
+            inter_pod: self.inter_pod.clone(),
             images: self.images.clone(),
             budgets: self.budgets.clone(),
             nominated: self.nominated.clone(),
-            ranks: self.ranks.clone(),
+            nominated_by_priority: self.nominated_by_priority.clone(),
             gangs: self.gangs.clone(),
             binding: self.binding.clone(),
             claims_changed: self.claims_changed,
@@ -33,10 +33,10 @@ impl Scheduler {
             rng,
             start: self.start,
             openings: self.openings,
-            absent: self.absent.clone(),
+            on_unknown_nodes: self.on_unknown_nodes.clone(),
             scratch: Scratch::default(),
-            watched: None,
-            account: None,
+            pod_to_explain: None,
+            explanation: None,
         }
     }
 
@@ -45,7 +45,7 @@ impl Scheduler {
     pub fn drain(&mut self, node: &str) -> Vec<Pod> {
         let Some(at) = self.state.nodes.ordinal(node) else { return Vec::new() };
         self.state.nodes.cordon(at);
-        let mut keys: Vec<Key> = self.state.nodes.residents[at.index()].iter().map(|(_, key)| key.clone()).collect();
+        let mut keys: Vec<Key> = self.state.nodes.pods_on_node[at.index()].iter().map(|(_, key)| key.clone()).collect();
         keys.sort_unstable();
         let there = keys.iter().filter_map(|key| self.pods.get(key));
         let leaving: Vec<Pod> =

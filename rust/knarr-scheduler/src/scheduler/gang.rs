@@ -91,7 +91,7 @@ impl Scheduler {
                 lacking.push(key);
             }
             placed = Vec::new();
-            self.openings += 1; // what was found out meanwhile is no longer true
+            self.openings += 1; // invalidates the failures cached during this attempt
             if !with.is_empty() {
                 self.gangs.start_timeout(&name, gang, now, false);
             }
@@ -103,8 +103,8 @@ impl Scheduler {
         }
         let waits = incomplete && placed.iter().any(|member| !member.reservations.is_empty());
         for PlacedMember { key, pod, at, reservations } in placed {
-            let together = waits.then(|| GangBinding { name: name.clone(), min });
-            outcomes.push(self.assign(key, &pod, at, reservations, together, now));
+            let gang_binding = waits.then(|| GangBinding { name: name.clone(), min });
+            outcomes.push(self.assign(key, &pod, at, reservations, gang_binding, now));
         }
         self.requeue_woken_pods();
         outcomes.extend(self.park_members(&lacking, next, &why, now));
@@ -131,7 +131,7 @@ impl Scheduler {
             let (placed, succeeded) = (self.gangs.bound_count(&name), self.gangs.succeeded_count(&name));
             let there = succeeded + with.len() + waiting.len();
             let Some(min) = gang.min.filter(|min| placed < *min && *min <= there) else {
-                continue; // members are missing: others would not help it
+                continue; // the gang is complete, or lacks pods rather than nodes
             };
             let message = format!(
                 "pod group {}: {} of {min} pods were bound within {} s, so the group gives back its nodes",
@@ -139,15 +139,10 @@ impl Scheduler {
             );
             for pod in chosen {
                 self.requeue(&key_of(&pod.namespace, &pod.name), now);
-                outcomes.push(unschedulable(&pod, message.clone()));
+                outcomes.push(Outcome::Unschedulable(Unschedulable::new(&pod, message.clone())));
             }
             if !bound.is_empty() {
-                let pods = bound.iter().map(|pod| Assignment {
-                    namespace: pod.namespace.clone(),
-                    name: pod.name.clone(),
-                    uid: pod.uid.clone(),
-                    node: pod.node.clone(),
-                });
+                let pods = bound.iter().map(|pod| Assignment::new(pod, &pod.node));
                 outcomes.push(Outcome::Released(GangRelease { pods: pods.collect(), message }));
             }
             self.gangs.extend_deadlines(now);
@@ -156,8 +151,9 @@ impl Scheduler {
     }
 
     /// Requeues the other members after the binding of one has failed.
-    pub(super) fn requeue_gang(&mut self, together: &GangBinding, now: Instant) {
-        let of_gang = |binding: &Binding| binding.together.as_ref().is_some_and(|each| each.name == together.name);
+    pub(super) fn requeue_gang(&mut self, gang_binding: &GangBinding, now: Instant) {
+        let of_gang =
+            |binding: &Binding| binding.gang_binding.as_ref().is_some_and(|each| each.name == gang_binding.name);
         let mut others: Vec<Key> =
             self.binding.iter().filter(|(_, binding)| of_gang(binding)).map(|(key, _)| key.clone()).collect();
         others.sort_unstable();
@@ -173,7 +169,7 @@ impl Scheduler {
                 self.queue.park_gang_member(key, now);
             }
             self.queue.record_failure(key, now);
-            outcomes.push(unschedulable(&pod, why.to_owned()));
+            outcomes.push(Outcome::Unschedulable(Unschedulable::new(&pod, why.to_owned())));
         }
         outcomes
     }
@@ -186,9 +182,9 @@ impl Scheduler {
         let request = self.build_request(pod)?;
         let lower = self.nominations_below(pod.priority);
         self.add_nominated_load(&lower, -1);
-        let plain = own.is_none() && lower.is_empty() && !request.has_own_constraints();
-        let found = self.place(&request, pod.priority, own.and_then(|own| own.at), plain);
-        if self.watched.as_ref() == Some(key) {
+        let is_cacheable = own.is_none() && lower.is_empty() && !request.has_own_constraints();
+        let found = self.place(&request, pod.priority, own.and_then(|own| own.at), is_cacheable);
+        if self.pod_to_explain.as_ref() == Some(key) {
             self.record_explanation(&request, &found);
         }
         self.add_nominated_load(&lower, 1);
@@ -197,15 +193,4 @@ impl Scheduler {
         }
         found.map(|at| (at, self.reserve_volumes(&request.unbound, at)))
     }
-}
-
-fn unschedulable(pod: &Pod, message: String) -> Outcome {
-    Outcome::Unschedulable(Unschedulable {
-        namespace: pod.namespace.clone(),
-        name: pod.name.clone(),
-        uid: pod.uid.clone(),
-        message,
-        nominated: None,
-        victims: Vec::new(),
-    })
 }

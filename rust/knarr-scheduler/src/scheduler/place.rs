@@ -1,12 +1,12 @@
 //! Chooses a node by filtering and scoring, or explains why no node fits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fixedbitset::FixedBitSet;
 use knarr_value::{Str, Value};
 
 use super::Scheduler;
+use crate::HashMap;
 use crate::class::{Class, StateVersion};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::{
@@ -35,19 +35,19 @@ pub(super) struct Scratch {
 impl Scheduler {
     /// The node for a pod, or the reason why there is none.
     ///
-    /// `first` is the pod's nominated node, which is tried first. `plain` allows caching a failure for the whole class:
-    /// the pod has no nomination or volumes of its own, and must respect all other nominations.
+    /// `first` is the pod's nominated node, which is tried first. `is_cacheable` allows caching a failure for the whole
+    /// class: the pod has no nomination or volumes of its own, and must respect all other nominations.
     pub(super) fn place(
         &mut self,
         request: &Request,
         priority: i64,
         first: Option<Ordinal>,
-        plain: bool,
+        is_cacheable: bool,
     ) -> Result<Ordinal, String> {
-        let moment = self.state_version(request);
+        let current_version = self.state_version(request);
         let State { profile, nodes, .. } = &self.state;
-        let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
-        if let Some(message) = class.filter_failures.get(moment, i64::MAX).filter(|_| plain) {
+        let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
+        if let Some(message) = class.filter_failures.get(current_version, i64::MAX).filter(|_| is_cacheable) {
             self.scratch.feasible.clear();
             return Err(message.to_owned());
         }
@@ -62,9 +62,10 @@ impl Scheduler {
             return Ok(at);
         }
         let wanted = feasible_nodes_to_find(state.nodes.len(), state.profile.nodes_percent.unwrap_or(0));
-        let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
-        let plain_load =
-            !request.has_own_constraints() && request.demands.ports.is_empty() && request.demands.disks.is_empty();
+        let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints);
+        let needs_only_resources = !request.has_own_constraints()
+            && request.constraints.ports.is_empty()
+            && request.constraints.disks.is_empty();
         // Resize first: writing by index is twice as fast as pushing.
         feasible.resize(wanted, Ordinal(0));
         scores.resize(wanted, 0);
@@ -73,7 +74,7 @@ impl Scheduler {
         for index in ones_from(open, *start) {
             let at = Ordinal(index as u32);
             let score = load_score(class, &state.profile, &state.nodes, at);
-            if score != FULL && (plain_load || plugins::passes_load_filters(state, at, request)) {
+            if score != FULL && (needs_only_resources || plugins::passes_load_filters(state, at, request)) {
                 feasible[found] = at;
                 scores[found] = i64::from(score);
                 found += 1;
@@ -87,8 +88,8 @@ impl Scheduler {
         scores.truncate(found);
         if feasible.is_empty() {
             let message = unschedulable_message(state, request);
-            if plain {
-                class.filter_failures.put(moment, i64::MAX, &message);
+            if is_cacheable {
+                class.filter_failures.put(current_version, i64::MAX, &message);
             }
             return Err(message);
         }
@@ -108,16 +109,15 @@ impl Scheduler {
         StateVersion { openings: self.openings, rules, changes }
     }
 
-    /// Removes the nodes that the relations to other pods exclude. A node must be possible with and without the pods
-    /// that have reserved resources there.
-    fn filter_by_relations(&mut self, request: &Request, promised: &[(Ordinal, Arc<Pod>)]) {
+    /// Applies the inter-pod filters. A node must pass both with and without the pods nominated for it.
+    fn filter_by_relations(&mut self, request: &Request, nominations: &[(Ordinal, Arc<Pod>)]) {
         let State { nodes, relations, .. } = &mut self.state;
         let open = &mut self.scratch.open;
         relations.filter_nodes(&request.rules, open);
         relations.is_simulating = true;
-        for (at, _) in promised {
+        for (at, _) in nominations {
             if open.contains(at.index()) {
-                let there = || promised.iter().filter(|(node, _)| node == at);
+                let there = || nominations.iter().filter(|(node, _)| node == at);
                 there().for_each(|(_, pod)| relations.count_pod(nodes, pod.family, *at, false, 1));
                 open.set(at.index(), relations.allows_node(&request.rules, at.index()));
                 there().for_each(|(_, pod)| relations.count_pod(nodes, pod.family, *at, false, -1));
@@ -130,7 +130,7 @@ impl Scheduler {
     pub(super) fn score(&mut self, request: &Request) {
         let State { profile, nodes, .. } = &self.state;
         let Scratch { feasible, scores, .. } = &mut self.scratch;
-        let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
+        let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
         scores.clear();
         scores.extend(feasible.iter().map(|at| i64::from(load_score(class, profile, nodes, *at))));
         self.add_scores(request);
@@ -140,9 +140,9 @@ impl Scheduler {
     fn add_scores(&mut self, request: &Request) {
         let State { profile, nodes, relations, .. } = &mut self.state;
         let Scratch { feasible, scores, column, .. } = &mut self.scratch;
-        let demands = &*request.demands;
-        for opinion in request.opinions.iter().flat_map(|all| all.iter()) {
-            scores.iter_mut().zip(&*feasible).for_each(|(score, at)| *score += opinion.score(*at));
+        let constraints = &*request.constraints;
+        for result in request.opinions.iter().flat_map(|all| all.iter()) {
+            scores.iter_mut().zip(&*feasible).for_each(|(score, at)| *score += result.score(*at));
         }
         let mut add = |weight: i64, column: &[i64]| {
             scores.iter_mut().zip(column).for_each(|(score, each)| *score += weight * each);
@@ -152,20 +152,20 @@ impl Scheduler {
                 let weight = profile.weight(plugin);
                 if weight > 0 {
                     column.clear();
-                    column.extend(feasible.iter().map(|at| score(nodes, *at, demands)));
+                    column.extend(feasible.iter().map(|at| score(nodes, *at, constraints)));
                     plugins::normalize(column, reverse);
                     add(weight, column);
                 }
             };
         // If no node has a PreferNoSchedule taint, all nodes get the full score.
-        let avoided = !nodes.avoided.is_clear();
-        if avoided {
+        let prefer_no_schedule = !nodes.prefer_no_schedule.is_clear();
+        if prefer_no_schedule {
             normalized(Plugin::TaintToleration, true, taint_toleration::score);
         }
-        if !demands.preferred.is_empty() {
+        if !constraints.preferred.is_empty() {
             normalized(Plugin::NodeAffinity, false, node_affinity::score);
         }
-        if !avoided {
+        if !prefer_no_schedule {
             let all = profile.weight(Plugin::TaintToleration) * plugins::SCORE_MAX;
             scores.iter_mut().for_each(|score| *score = score.wrapping_add(all)); // both fit into 32 bits
         }
@@ -182,7 +182,7 @@ impl Scheduler {
             return;
         }
         let preferences = relations.preferences(profile, nodes, request.family);
-        if spread > 0 && !preferences.even.is_empty() {
+        if spread > 0 && !preferences.soft_spread.is_empty() {
             pod_topology_spread::score(relations, &preferences, feasible, column);
             add(spread, column);
         }
@@ -207,14 +207,14 @@ impl Scheduler {
     pub fn feasible_and_scores(&mut self, object: &Value) -> Vec<(Str, i64)> {
         let mut pod = Pod::of(object);
         if !pod.node.is_empty() {
-            Arc::make_mut(&mut pod.demands).placement.node_name = pod.node.clone();
+            Arc::make_mut(&mut pod.constraints).placement.node_name = pod.node.clone();
         }
         pod.family = self.state.relations.join_family(&pod);
         let profile = self.profile_of(&pod).unwrap_or(0);
         self.state.profile = self.profiles[profile].0.clone();
         let found = self.build_request(&pod).map(|request| {
             let State { profile, nodes, .. } = &self.state;
-            let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
+            let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
             self.scratch.open.clone_from(&class.admitted);
             self.filter_by_relations(&request, &[]);
             let state = &self.state;
@@ -238,24 +238,25 @@ const FULL: i32 = i32::MIN;
 #[inline(always)]
 fn load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
     let (known, score) = class.scores[at.index()];
-    if known == nodes.stamp[at.index()] { score } else { refresh_load_score(class, profile, nodes, at) }
+    if known == nodes.generation[at.index()] { score } else { refresh_load_score(class, profile, nodes, at) }
 }
 
 #[cold]
 fn refresh_load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
-    let fits = !profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, &class.demands);
-    let score = if fits { compute_load_score(profile, nodes, at, &class.demands) } else { FULL };
-    class.scores[at.index()] = (nodes.stamp[at.index()], score);
+    let fits =
+        !profile.is_enabled(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, &class.constraints);
+    let score = if fits { compute_load_score(profile, nodes, at, &class.constraints) } else { FULL };
+    class.scores[at.index()] = (nodes.generation[at.index()], score);
     score
 }
 
 /// The weighted scores of the plugins that depend on the load of the node.
-fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &SchedulingConstraints) -> i32 {
+fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i32 {
     let fit = profile.weight(Plugin::NodeResourcesFit);
     let balanced = profile.weight(Plugin::NodeResourcesBalancedAllocation);
-    let mut score = fit * allocated::score(&profile.fit, nodes, at, demands);
-    if balanced > 0 && balanced_allocation::applies(demands) {
-        score += balanced * balanced_allocation::score(nodes, at, demands);
+    let mut score = fit * allocated::score(&profile.fit, nodes, at, constraints);
+    if balanced > 0 && balanced_allocation::applies(constraints) {
+        score += balanced * balanced_allocation::score(nodes, at, constraints);
     }
     score as i32
 }
@@ -302,7 +303,7 @@ fn unschedulable_message(state: &State, request: &Request) -> String {
     if state.nodes.is_empty() {
         return "no nodes available to schedule pods".into();
     }
-    let mut counts: BTreeMap<plugins::Reason, usize> = BTreeMap::new();
+    let mut counts: HashMap<plugins::Reason, usize> = HashMap::default();
     for index in state.nodes.live.ones() {
         for reason in plugins::rejection_reasons(state, Ordinal(index as u32), request) {
             *counts.entry(reason).or_default() += 1;
@@ -314,7 +315,7 @@ fn unschedulable_message(state: &State, request: &Request) -> String {
 /// A message with the number of nodes for each reason.
 pub(super) fn format_reasons(nodes: usize, reasons: impl IntoIterator<Item = (String, usize)>) -> String {
     let mut parts: Vec<String> = reasons.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-    parts.sort();
+    parts.sort_unstable();
     format!("0/{nodes} nodes are available: {}.", parts.join(", "))
 }
 

@@ -6,13 +6,12 @@
 //!                                     '--> counted on that node for all pods of no higher priority
 //! ```
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use knarr_value::Str;
 
 use super::place::{format_reasons, ones_from};
-use super::{Assignment, Entry, Scheduler};
+use super::{Assignment, Entry, Scheduler, Unschedulable};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::default_preemption::{self as preemption, PreemptionCost};
@@ -34,46 +33,39 @@ pub(super) struct Nomination {
     pub pod: Arc<Pod>,
 }
 
-/// What is reported and done for a pod without a node. The fields are those of `Unschedulable`.
-pub(super) struct PreemptionResult {
-    pub message: String,
-    pub nominated: Option<Str>,
-    pub victims: Vec<Assignment>,
-}
-
 impl Scheduler {
     /// Syncs the reservation with `status.nominatedNodeName`. Keeps a nomination that is not written yet.
-    pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, said_before: bool) {
+    pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, was_nominated: bool) {
         if waits && !pod.nominated.is_empty() {
             self.take_nomination(key);
             self.add_nomination(key, pod.nominated.clone(), pod.clone());
-        } else if !waits || said_before {
+        } else if !waits || was_nominated {
             self.clear_nomination(key);
         }
     }
 
-    /// Stop reserving resources for a pod, which others may use now.
+    /// Removes a pod's nomination, and retries the pods that may fit now.
     pub(super) fn clear_nomination(&mut self, key: &Key) {
         if self.take_nomination(key).is_some() {
-            self.release_parked();
+            self.retry_unschedulable();
         }
     }
 
-    /// Reserve resources for a pod: they count as used.
+    /// Nominates a node for a pod, and counts the pod's resources as used there.
     pub(super) fn add_nomination(&mut self, key: &Key, node: Str, pod: Arc<Pod>) {
         let at = self.state.nodes.ordinal(&node);
         if let Some(at) = at {
-            self.state.nodes.add_load(at, &pod.demands, 1);
+            self.state.nodes.add_load(at, &pod.constraints, 1);
         }
-        self.ranks.insert((pod.priority, key.clone()));
+        self.nominated_by_priority.insert((pod.priority, key.clone()));
         self.nominated.insert(key.clone(), Nomination { node, at, pod });
     }
 
     pub(super) fn take_nomination(&mut self, key: &Key) -> Option<Nomination> {
         let nomination = self.nominated.remove(key)?;
-        self.ranks.remove(&(nomination.pod.priority, key.clone()));
+        self.nominated_by_priority.remove(&(nomination.pod.priority, key.clone()));
         if let Some(at) = nomination.at {
-            self.state.nodes.add_load(at, &nomination.pod.demands, -1);
+            self.state.nodes.add_load(at, &nomination.pod.constraints, -1);
         }
         Some(nomination)
     }
@@ -91,7 +83,7 @@ impl Scheduler {
 
     /// The reservations that a pod of this priority may use.
     pub(super) fn nominations_below(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
-        let lower = self.ranks.range(..(priority, Key::from("")));
+        let lower = self.nominated_by_priority.range(..(priority, Key::from("")));
         let found = lower.filter_map(|(_, key)| self.nominated.get(key));
         found.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()
     }
@@ -103,46 +95,44 @@ impl Scheduler {
     }
 
     pub(super) fn add_nominated_load(&mut self, reserved: &[(Ordinal, Arc<Pod>)], sign: i64) {
-        reserved.iter().for_each(|(at, pod)| self.state.nodes.add_load(*at, &pod.demands, sign));
+        reserved.iter().for_each(|(at, pod)| self.state.nodes.add_load(*at, &pod.constraints, sign));
     }
 
     /// Decides which pods to evict for a pod that fits on no node.
     ///
-    /// `own` is the pod's nomination. `request` is None if no node could help. For `plain`, see `place`.
+    /// `own` is the pod's nomination. `request` is None if no node could help. For `is_cacheable`, see `place`.
     pub(super) fn preempt(
         &mut self,
         own: Option<&Nomination>,
         pod: &Pod,
         request: Option<&Request>,
         why: String,
-        plain: bool,
-    ) -> PreemptionResult {
-        let stays = |message| PreemptionResult { message, nominated: None, victims: Vec::new() };
+        is_cacheable: bool,
+    ) -> Unschedulable {
+        let without_preemption = |message| Unschedulable::new(pod, message);
         if self.state.nodes.is_empty() || !self.state.profile.is_enabled(Plugin::DefaultPreemption) {
-            return stays(why);
+            return without_preemption(why);
         }
-        let devices = if pod.demands.devices { "" } else { "no new claims to deallocate, " };
-        let add = |said: &str| format!("{why} {devices}preemption: {said}");
+        let devices = if pod.constraints.devices { "" } else { "no new claims to deallocate, " };
+        let add = |detail: &str| format!("{why} {devices}preemption: {detail}");
         if !pod.preempts {
-            return stays(add("not eligible due to preemptionPolicy=Never."));
+            return without_preemption(add("not eligible due to preemptionPolicy=Never."));
         }
         if own.and_then(|own| own.at).is_some_and(|at| self.has_terminating_victims(at, pod.priority)) {
-            return stays(add("not eligible due to a terminating pod on the nominated node."));
+            return without_preemption(add("not eligible due to a terminating pod on the nominated node."));
         }
-        match self.best_victims(request, pod.priority, plain) {
+        match self.best_victims(request, pod.priority, is_cacheable) {
             Ok((at, victims)) => {
                 let node = self.state.nodes.name[at.index()].clone();
-                PreemptionResult { message: why, nominated: Some(node), victims }
+                Unschedulable { nominated: Some(node), victims, ..without_preemption(why) }
             }
-            Err(said) => {
-                PreemptionResult { message: add(&said), nominated: own.map(|_| Str::default()), victims: Vec::new() }
-            }
+            Err(detail) => Unschedulable { nominated: own.map(|_| Str::default()), ..without_preemption(add(&detail)) },
         }
     }
 
     /// Whether preempted pods of lower priority are still terminating on the node.
     fn has_terminating_victims(&self, at: Ordinal, priority: i64) -> bool {
-        let lower = self.state.nodes.residents[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
+        let lower = self.state.nodes.pods_on_node[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
         lower.filter_map(|(_, key)| self.pods.get(key)).any(|entry| entry.pod.preempted)
     }
 
@@ -152,26 +142,26 @@ impl Scheduler {
         &mut self,
         request: Option<&Request>,
         priority: i64,
-        plain: bool,
+        is_cacheable: bool,
     ) -> Result<(Ordinal, Vec<Assignment>), String> {
-        let moment = request.map(|request| self.state_version(request)).unwrap_or_default();
+        let current_version = request.map(|request| self.state_version(request)).unwrap_or_default();
         let Scheduler { state, profiles, pods, budgets, start, .. } = self;
-        let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
+        let mut reasons: HashMap<String, usize> = HashMap::default();
         let mut found: Vec<(Ordinal, PreemptionCost)> = Vec::new();
-        let mut asked = 0;
+        let mut examined = 0;
         if let Some(request) = request {
-            let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
-            if let Some(message) = class.preemption_failures.get(moment, priority).filter(|_| plain) {
+            let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints);
+            if let Some(message) = class.preemption_failures.get(current_version, priority).filter(|_| is_cacheable) {
                 return Err(message.to_owned());
             }
             // Cache the cost only if it depends on nothing but the class and the node.
-            let lasts = request.rules.is_empty() && !request.has_own_constraints();
-            class.losses.clear_if_stale((priority, budgets.version), &state.nodes);
+            let caches_cost = request.rules.is_empty() && !request.has_own_constraints();
+            class.preemption_costs.clear_if_stale((priority, budgets.version), &state.nodes);
             let wanted = preemption::candidates_wanted(&state.profile, state.nodes.len());
             for at in ones_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
-                if let Some(loss) = class.losses.get(&state.nodes, at).filter(|_| lasts) {
-                    asked += 1;
-                    found.push((at, loss));
+                if let Some(cost) = class.preemption_costs.get(&state.nodes, at).filter(|_| caches_cost) {
+                    examined += 1;
+                    found.push((at, cost));
                     if has_enough_candidates(&found, wanted) {
                         break;
                     }
@@ -179,9 +169,9 @@ impl Scheduler {
                 }
                 // The first filter that refuses the node decides, and ports are checked before resources.
                 let port_taken = state.profile.is_enabled(Plugin::NodePorts)
-                    && !node_ports::passes(&state.nodes, at, &request.demands);
+                    && !node_ports::passes(&state.nodes, at, &request.constraints);
                 let helps = port_taken
-                    || node_resources_fit::fits_empty_node(&state.nodes, at, &request.demands)
+                    || node_resources_fit::fits_empty_node(&state.nodes, at, &request.constraints)
                         && (request.rules.is_empty()
                             || !passes_load_filters(state, at, request)
                             || state.relations.may_allow_after_preemption(&request.rules, at.index()));
@@ -191,7 +181,7 @@ impl Scheduler {
                 if !helps || no_volume {
                     continue;
                 }
-                asked += 1;
+                examined += 1;
                 let lower = lower_priority_pods(&state.nodes, pods, at, priority);
                 if lower.is_empty() {
                     *reasons.entry(NO_VICTIMS.into()).or_default() += 1;
@@ -200,8 +190,8 @@ impl Scheduler {
                 match preemption::select_victims(state, at, request, lower, budgets) {
                     Ok(victims) => {
                         found.push((at, victims.cost()));
-                        if lasts {
-                            class.losses.put(&state.nodes, at, victims.cost());
+                        if caches_cost {
+                            class.preemption_costs.put(&state.nodes, at, victims.cost());
                         }
                     }
                     Err(lacks) => {
@@ -213,28 +203,22 @@ impl Scheduler {
                 }
             }
         }
-        let best = found.into_iter().min_by_key(|(_, loss)| *loss).map(|(at, _)| at);
+        let best = found.into_iter().min_by_key(|(_, cost)| *cost).map(|(at, _)| at);
         if let Some((at, request)) = best.zip(request) {
             let lower = lower_priority_pods(&state.nodes, pods, at, priority);
             if let Ok(victims) = preemption::select_victims(state, at, request, lower, budgets) {
                 let node = &state.nodes.name[at.index()];
-                let victim = |pod: &&Pod| Assignment {
-                    namespace: pod.namespace.clone(),
-                    name: pod.name.clone(),
-                    uid: pod.uid.clone(),
-                    node: node.clone(),
-                };
-                return Ok((at, victims.pods.iter().map(victim).collect()));
+                return Ok((at, victims.pods.iter().map(|pod| Assignment::new(pod, node)).collect()));
             }
         }
         let nodes = &state.nodes;
-        if nodes.len() > asked {
-            reasons.insert(NOT_HELPFUL.into(), nodes.len() - asked);
+        if nodes.len() > examined {
+            reasons.insert(NOT_HELPFUL.into(), nodes.len() - examined);
         }
         let message = format_reasons(nodes.len(), reasons);
-        if let Some(request) = request.filter(|_| plain) {
-            let class = profiles[request.profile].1.get(&state.profile, nodes, &request.demands);
-            class.preemption_failures.put(moment, priority, &message);
+        if let Some(request) = request.filter(|_| is_cacheable) {
+            let class = profiles[request.profile].1.get(&state.profile, nodes, &request.constraints);
+            class.preemption_failures.put(current_version, priority, &message);
         }
         Err(message)
     }
@@ -242,11 +226,11 @@ impl Scheduler {
 
 /// Whether there are at least `wanted` candidates, including one that violates no budget.
 fn has_enough_candidates(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> bool {
-    found.len() >= wanted && found.iter().any(|(_, loss)| loss.0 == 0)
+    found.len() >= wanted && found.iter().any(|(_, cost)| cost.0 == 0)
 }
 
 /// The pods on a node with a lower priority.
 fn lower_priority_pods<'p>(nodes: &Nodes, pods: &'p HashMap<Key, Entry>, at: Ordinal, priority: i64) -> Vec<&'p Pod> {
-    let lower = nodes.residents[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
+    let lower = nodes.pods_on_node[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
     lower.filter_map(|(_, key)| Some(&*pods.get(key)?.pod)).collect()
 }

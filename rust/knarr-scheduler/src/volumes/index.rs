@@ -14,8 +14,7 @@ use knarr_value::{Quantity, Str};
 use super::Host;
 use crate::HashMap;
 use crate::pod::label;
-
-const HOSTNAME: &str = "kubernetes.io/hostname";
+use crate::pod::spread::HOSTNAME;
 
 /// Size and name.
 pub type Entry = (Quantity, Str);
@@ -29,7 +28,7 @@ struct Buckets {
     by_label: BTreeMap<Str, HashMap<Str, BTreeSet<Entry>>>,
 }
 
-/// Labels of which every matching node has at least one. None: there are no such labels.
+/// Returns the labels to index under: every matching node has at least one. None if the affinity requires none.
 fn required_labels(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
     let narrowness = |each: &&Requirement| (each.key != HOSTNAME, each.values.len());
     let mut labels = Vec::new();

@@ -44,12 +44,12 @@ impl Volumes {
         host: Host<'_>,
         taken: &[Option<&Str>],
     ) -> Result<Option<&Str>, Reason> {
-        let is_its = |volume: &&Volume| {
+        let is_prebound = |volume: &&Volume| {
             volume.satisfies(claim)
                 && volume.effective_claim_ref().is_some_and(|to| to.uid.is_empty() || to.uid == claim.id.uid)
         };
-        let held = self.held.get(key).into_iter().flatten();
-        let mut own = held.filter_map(|name| self.volumes.get(name)).filter(is_its).peekable();
+        let prebound = self.prebound.get(key).into_iter().flatten();
+        let mut own = prebound.filter_map(|name| self.volumes.get(name)).filter(is_prebound).peekable();
         if own.peek().is_some() {
             // Consider only pre-bound volumes, because the binder will choose one of them anyway.
             let here = own.find(|volume| host.matches(volume.terms.as_deref()));
@@ -71,6 +71,6 @@ impl Volumes {
         let class = self.classes.get(&claim.class).filter(can).ok_or(Reason::NoVolume)?;
         let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else { return Ok(()) };
         let is_here = |name: &Str| self.capacities.get(name).is_some_and(|each| host.matches(each.terms.as_deref()));
-        self.room.find_smallest_fit(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
+        self.capacity_index.find_smallest_fit(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
     }
 }

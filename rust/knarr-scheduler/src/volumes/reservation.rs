@@ -86,8 +86,9 @@ impl Volumes {
                 by_controller: volume.is_some_and(|volume| volume.effective_claim_ref().is_none()),
             })
         };
-        let mut reservations: Vec<Reservation> = unbound.iter().zip(chosen).filter_map(reservation).collect();
-        reservations.sort_by_key(|each| each.volume.is_none());
+        let all = unbound.iter().zip(chosen).filter_map(reservation);
+        let (mut reservations, to_provision): (Vec<_>, Vec<_>) = all.partition(|each| each.volume.is_some());
+        reservations.extend(to_provision);
         reservations.iter().for_each(|each| self.assume(each, Some(host.name)));
         reservations
     }

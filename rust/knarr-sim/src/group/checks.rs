@@ -11,10 +11,10 @@ impl World {
     /// Checks the invariants on a member's visible state after each of its steps.
     pub(super) fn check_member(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
-        let Some(up) = &mut host.up else { return Ok(()) };
-        let reported = up.tape.since(up.looked_at);
-        up.looked_at += reported.len();
-        let (group, machine) = (up.replica.group(), up.replica.machine());
+        let Some(process) = &mut host.process else { return Ok(()) };
+        let reported = process.change_log.since(process.looked_at);
+        process.looked_at += reported.len();
+        let (group, machine) = (process.replica.group(), process.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
         let (leads, term) = (group.is_leader(), group.term());
         if machine.applied() != applied {
@@ -68,12 +68,12 @@ impl World {
         let well = self.healed_at.unwrap_or(0) + HEALING_MS / 2;
         let mut seen = Vec::new();
         for host in self.hosts.values() {
-            let (Some(up), Some(member)) = (&host.up, self.members.get(host.id)) else { continue };
-            let machine = up.replica.machine();
+            let (Some(process), Some(member)) = (&host.process, self.members.get(host.id)) else { continue };
+            let machine = process.replica.machine();
             seen.push(recovery::FinalState {
                 member: host.id,
                 votes: member.voter,
-                leads: up.replica.standing().leads,
+                leads: process.replica.standing().leads,
                 served: host.wrote_at >= well && host.read_at >= well,
                 applied: machine.applied(),
                 digest: machine.digest(),
@@ -87,8 +87,8 @@ impl World {
             return Err(format!("nobody answers {call:?}"));
         }
         self.outcomes.check()?;
-        for up in self.hosts.values().filter_map(|host| host.up.as_ref()) {
-            let machine = up.replica.machine();
+        for process in self.hosts.values().filter_map(|host| host.process.as_ref()) {
+            let machine = process.replica.machine();
             if machine.level() != LEVEL {
                 return Err(format!("all know feature level {LEVEL}, and use {}", machine.level()));
             }

@@ -69,12 +69,13 @@ fn client_key(client: usize) -> Bytes {
 impl World {
     /// Sends a client's next call.
     pub(super) fn step_client(&mut self, index: usize) {
-        if self.resting {
+        if self.clients_stopped {
             return;
         }
         // During faults, clients rarely switch members. Afterwards they always do, so that every member is tested.
         let moves = self.rng.chance(if self.healed_at.is_some() { 1.0 } else { 0.1 });
-        let stays = |id: &MemberId| !moves && self.hosts.get(id).is_some_and(|host| host.up.is_some() && !host.gone);
+        let stays =
+            |id: &MemberId| !moves && self.hosts.get(id).is_some_and(|host| host.process.is_some() && !host.gone);
         let member = self.clients[index].member.filter(stays).or_else(|| self.random_running_host());
         self.clients[index].member = member;
         let Some(member) = member else { return self.schedule_within(500, Event::Client(index)) };
@@ -82,10 +83,7 @@ impl World {
         let (what, command) = self.choose_operation(index, member, number);
         let input = match &command {
             None => Input::Read(number),
-            Some(command) => match encode_command(command) {
-                Ok(bytes) => Input::Submit(number, bytes),
-                Err(error) => panic!("a command of the simulation's own is refused: {error}"),
-            },
+            Some(command) => Input::Submit(number, encode_command(command).expect("simulated commands are valid")),
         };
         if let (GroupBug::EarlyAnswer, Operation::Write { write, guard: None, .. }) = (self.bug, &what) {
             self.outcomes.record_acknowledged(*write, None);
@@ -100,7 +98,7 @@ impl World {
             println!("{} ms: member {member} takes call {number}: {what:?}", self.now);
         }
         self.calls.insert(number, Call { client: index, member, began: self.order.begin(), what });
-        self.schedule_at(self.now + CALL_TIMEOUT_MS, Event::Overdue(number));
+        self.schedule_at(self.now + CALL_TIMEOUT_MS, Event::CallTimeout(number));
         self.deliver(member, input);
     }
 
@@ -157,14 +155,14 @@ impl World {
         };
         self.add_to_trace(number);
         if self.verbose {
-            let words = match &answer {
+            let description = match &answer {
                 Ok(CommandOutcome::Txn(outcome)) => {
                     format!("done: {}, revision {}", outcome.succeeded, outcome.revision)
                 }
                 Ok(CommandOutcome::Done) => "done".to_owned(),
                 Err(error) => error.to_string(),
             };
-            println!("{} ms: member {} answers call {number}: {words}", self.now, call.member);
+            println!("{} ms: member {} answers call {number}: {description}", self.now, call.member);
         }
         self.schedule_within(self.pause_ms, Event::Client(call.client));
         let client = &mut self.clients[call.client];
@@ -172,8 +170,8 @@ impl World {
         let Some(host) = self.hosts.get_mut(&call.member) else { return Ok(()) };
         match (call.what, answer) {
             (Operation::Read { key }, Ok(_)) => {
-                let Some(up) = &host.up else { return Ok(()) };
-                let machine = up.replica.machine();
+                let Some(process) = &host.process else { return Ok(()) };
+                let machine = process.replica.machine();
                 let at = machine.revision(SPACE);
                 let found = machine.get(SPACE, &key, None).map_err(|error| error.to_string())?;
                 if key == client_key(call.client) {
@@ -233,19 +231,20 @@ impl World {
     pub(super) fn step_watcher(&mut self, index: usize) -> Verdict {
         self.schedule_within(300, Event::Watcher(index));
         let leaves = self.rng.chance(0.1);
-        let here =
-            self.watchers[index].at.filter(|(member, life, _)| !leaves && self.running_host(*member, *life).is_some());
-        let Some((member, life, position)) = here else { return self.resume_watch(index) };
-        let Some(up) = self.hosts.get(&member).and_then(|host| host.up.as_ref()) else { return Ok(()) };
-        let told = up.tape.since(position);
-        self.watchers[index].at = Some((member, life, position + told.len()));
+        let here = self.watchers[index]
+            .at
+            .filter(|(member, incarnation, _)| !leaves && self.running_host(*member, *incarnation).is_some());
+        let Some((member, incarnation, position)) = here else { return self.resume_watch(index) };
+        let Some(process) = self.hosts.get(&member).and_then(|host| host.process.as_ref()) else { return Ok(()) };
+        let reported = process.change_log.since(position);
+        self.watchers[index].at = Some((member, incarnation, position + reported.len()));
         let next = &mut self.watchers[index].next;
-        for (revision, changes) in told {
+        for (revision, changes) in reported {
             // Skip known revisions, which a lagging member repeats.
             if revision >= *next {
                 watches::check(&self.model, *next, revision, &changes)?;
                 *next = revision.next();
-                self.report.heard += 1;
+                self.report.watched_revisions += 1;
             }
         }
         Ok(())
@@ -255,17 +254,17 @@ impl World {
     fn resume_watch(&mut self, index: usize) -> Verdict {
         let member = self.random_running_host();
         let Some((member, host)) = member.and_then(|id| Some((id, self.hosts.get(&id)?))) else { return Ok(()) };
-        let Some(up) = &host.up else { return Ok(()) };
-        let machine = up.replica.machine();
+        let Some(process) = &host.process else { return Ok(()) };
+        let machine = process.replica.machine();
         let watcher = &mut self.watchers[index];
-        watcher.at = Some((member, host.life, up.tape.len()));
+        watcher.at = Some((member, host.incarnation, process.change_log.len()));
         let now = machine.revision(SPACE);
         match machine.history(SPACE, watcher.next) {
             Ok(missed) => {
                 for of_one in missed.chunk_by(|one, next| one.revision == next.revision) {
                     watches::check(&self.model, watcher.next, of_one[0].revision, of_one)?;
                     watcher.next = watcher.next.next();
-                    self.report.heard += 1;
+                    self.report.watched_revisions += 1;
                 }
                 Ok(())
             }

@@ -5,7 +5,7 @@ use knarr_raft::{Change, Member};
 
 use super::{Event, HEALING_MS, Input, World};
 
-/// The maximum and minimum number of voters.
+/// The allowed number of voters.
 const VOTERS: std::ops::RangeInclusive<usize> = 1..=6;
 
 impl World {
@@ -14,7 +14,8 @@ impl World {
         self.healed_at = Some(self.now);
         self.pause_ms = 100;
         self.network.heal();
-        let down: Vec<MemberId> = self.hosts.iter().filter(|(_, host)| host.up.is_none()).map(|(id, _)| *id).collect();
+        let down: Vec<MemberId> =
+            self.hosts.iter().filter(|(_, host)| host.process.is_none()).map(|(id, _)| *id).collect();
         for host in self.hosts.values() {
             if !host.disk.is_off() {
                 host.disk.cancel_failure();
@@ -25,7 +26,7 @@ impl World {
         for id in down {
             self.schedule_within(50, Event::Start(id));
         }
-        self.schedule_at(self.now + HEALING_MS, Event::Rest);
+        self.schedule_at(self.now + HEALING_MS, Event::StopClients);
     }
 
     /// Injects one fault, and plans the next.
@@ -48,7 +49,7 @@ impl World {
             8 if self.rng.chance(0.3) => {
                 // All hosts lose power.
                 for id in self.hosts.keys().copied().collect::<Vec<_>>() {
-                    if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.up.is_some()) {
+                    if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.process.is_some()) {
                         host.loses_power = true;
                         self.stop_process(id);
                     }
@@ -58,21 +59,21 @@ impl World {
                 let (full, slow) = (self.rng.chance(0.4), self.rng.below(200));
                 self.hosts[&id].disk.set_full(full);
                 self.hosts[&id].disk.set_sync_ms(slow);
-                self.schedule_within(6_000, Event::Mend(id));
+                self.schedule_within(6_000, Event::RepairDisk(id));
             }
             10 => {
                 // A connection is closed, while both of its hosts are running.
                 if let Some(other) = self.random_running_host().filter(|other| *other != id) {
-                    self.schedule_within(20, Event::Arrive(id, Input::HungUp(other)));
+                    self.schedule_within(20, Event::Arrive(id, Input::Disconnected(other)));
                     self.schedule_within(20, Event::Arrive(other, Input::Unreachable(id)));
                 }
             }
-            11 if self.rng.chance(0.5) => self.deliver(id, Input::HandOver),
+            11 if self.rng.chance(0.5) => self.deliver(id, Input::TransferLeadership),
             11 => {
                 // Pause the process for up to five seconds.
                 let until = self.now + self.rng.below(5_000);
-                if let Some(up) = self.hosts.get_mut(&id).and_then(|host| host.up.as_mut()) {
-                    up.busy_until = up.busy_until.max(until);
+                if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
+                    process.busy_until = process.busy_until.max(until);
                 }
             }
             12 | 13 => self.add_member(id),
@@ -80,7 +81,7 @@ impl World {
         }
     }
 
-    /// Some links are cut for a while: those of one host, those between two halves, or only one direction of them.
+    /// Cuts links for a while: it isolates one host or splits the group in two, in one or both directions.
     fn partition(&mut self, id: MemberId) {
         let longest = if self.rng.chance(0.3) { 10_000 } else { 1_500 };
         let until = self.now + 1 + self.rng.below(longest);
@@ -94,7 +95,7 @@ impl World {
                     self.network.cut(*from, *to, until);
                     // A sender that gets no confirmation closes the connection after three seconds.
                     if until > self.now + 3_000 {
-                        self.schedule_at(self.now + 3_000, Event::Arrive(*to, Input::HungUp(*from)));
+                        self.schedule_at(self.now + 3_000, Event::Arrive(*to, Input::Disconnected(*from)));
                         self.schedule_at(self.now + 3_000, Event::Arrive(*from, Input::Unreachable(*to)));
                     }
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{Disk, DiskErrorKind, File, MemberId, Net, Revision, SeededRng};
-use knarr_raft::{Change as MemberChange, Identity, ReceivedSnapshot, Snapshot, SnapshotWriter, snapshot};
+use knarr_raft::{Change as MemberChange, Identity, ReceivedSnapshot, Snapshot, snapshot};
 use knarr_replica::{FatalError, LEVEL, OpenError, Options, Replica};
 use knarr_store::{Change, CommandOutcome, KeySpace, Sink, SnapshotPin, StoreError};
 use parking_lot::Mutex;
@@ -20,11 +20,11 @@ pub(super) enum Input {
     /// A snapshot with the message that offers it, and the transfer that delivered it.
     Snapshot(Bytes, ReceivedSnapshot, u64),
     Level(MemberId),
-    HungUp(MemberId),
+    Disconnected(MemberId),
     Unreachable(MemberId),
     Sent(MemberId, bool),
     Change(MemberChange),
-    HandOver,
+    TransferLeadership,
     Read(u64),
     Submit(u64, Vec<u8>),
     /// The snapshot is durable, in a file of this size; None: the disk is full.
@@ -52,7 +52,7 @@ pub(super) struct OutgoingMessage {
 /// The output of one step of a process.
 #[derive(Default)]
 pub(super) struct StepOutput {
-    pub posts: Vec<OutgoingMessage>,
+    pub outgoing: Vec<OutgoingMessage>,
     pub answers: Vec<(u64, Result<CommandOutcome, StoreError>)>,
     /// Transfers whose snapshots were processed.
     pub looked_at: Vec<u64>,
@@ -89,8 +89,8 @@ pub(super) struct Process {
     /// Whether a wake-up is already scheduled.
     pub woken: bool,
     pub busy_until: u64,
-    pub tape: Arc<ChangeLog>,
-    /// The number of revisions in `tape` that have been checked.
+    pub change_log: Arc<ChangeLog>,
+    /// The number of revisions in `change_log` that have been checked.
     pub looked_at: usize,
     /// The snapshot that the simulated maintenance thread has to write.
     pub begun: Option<(Snapshot, SnapshotPin)>,
@@ -101,9 +101,9 @@ pub(super) struct Host {
     pub disk: SimDisk,
     pub options: Options,
     pub rng: SeededRng,
-    pub up: Option<Process>,
+    pub process: Option<Process>,
     /// The number of processes that this host has started.
-    pub life: u64,
+    pub incarnation: u64,
     /// The duration of a tick on this host's clock.
     pub tick_ms: u64,
     /// Removed from the group, and switched off.
@@ -118,19 +118,19 @@ pub(super) struct Host {
 /// The sending side of the network in a process.
 struct Outbox<'a> {
     disk: &'a SimDisk,
-    posts: Vec<OutgoingMessage>,
+    outgoing: Vec<OutgoingMessage>,
 }
 
 impl Net for Outbox<'_> {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        self.posts.push(OutgoingMessage { to, message: message.into(), file: None, after_ms: self.disk.spent_ms() });
+        self.outgoing.push(OutgoingMessage { to, message: message.into(), file: None, after_ms: self.disk.spent_ms() });
     }
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
         let mut bytes = vec![0; file.len().unwrap_or(0) as usize];
         let read = file.read_at(0, &mut bytes).unwrap_or(0);
         bytes.truncate(read);
-        self.posts.push(OutgoingMessage {
+        self.outgoing.push(OutgoingMessage {
             to,
             message: message.into(),
             file: Some(bytes),
@@ -149,8 +149,8 @@ impl Host {
             disk: SimDisk::new(rng.child("disk")),
             options,
             rng,
-            up: None,
-            life: 0,
+            process: None,
+            incarnation: 0,
             tick_ms,
             gone: false,
             loses_power: false,
@@ -162,97 +162,103 @@ impl Host {
     /// Starts a new process, which opens the member's directory.
     pub fn start(&mut self) -> Result<(), Exit> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.process_handle());
-        let rng = Box::new(self.rng.child(&format!("life {}", self.life)));
+        let rng = Box::new(self.rng.child(&format!("life {}", self.incarnation)));
         let replica = Replica::open(disk, self.options.clone(), rng).map_err(exit_for_open_error)?;
-        let tape = Arc::new(ChangeLog::default());
-        replica.machine().subscribe(tape.clone());
-        self.up =
-            Some(Process { replica, inbox: Vec::new(), woken: false, busy_until: 0, tape, looked_at: 0, begun: None });
+        let change_log = Arc::new(ChangeLog::default());
+        replica.machine().subscribe(change_log.clone());
+        self.process = Some(Process {
+            replica,
+            inbox: Vec::new(),
+            woken: false,
+            busy_until: 0,
+            change_log,
+            looked_at: 0,
+            begun: None,
+        });
         Ok(())
     }
 
     /// Handles the inputs in the inbox, in the same order as the driver in `knarr-io`.
     pub fn process_inbox(&mut self) -> Result<StepOutput, Exit> {
-        let Some(up) = &mut self.up else { return Ok(StepOutput::default()) };
-        up.woken = false;
-        let (mut woke, mut reads, mut written, mut commands) = (StepOutput::default(), Vec::new(), None, Vec::new());
-        for input in std::mem::take(&mut up.inbox) {
+        let Some(process) = &mut self.process else { return Ok(StepOutput::default()) };
+        process.woken = false;
+        let (mut step_output, mut reads, mut written, mut commands) =
+            (StepOutput::default(), Vec::new(), None, Vec::new());
+        for input in std::mem::take(&mut process.inbox) {
             match input {
-                Input::Tick(passed) => up.replica.tick(passed),
+                Input::Tick(passed) => process.replica.tick(passed),
                 Input::Message(message) => {
-                    up.replica.step(message).map_err(|error| Exit::Broken(format!("a message came as {error}")))?;
+                    process
+                        .replica
+                        .step(message)
+                        .map_err(|error| Exit::Broken(format!("a message came as {error}")))?;
                 }
                 Input::Snapshot(message, received, transfer) => {
-                    let taken = up.replica.receive_snapshot(message, received);
+                    let taken = process.replica.receive_snapshot(message, received);
                     taken.map_err(|error| Exit::Broken(format!("a snapshot's message came as {error}")))?;
-                    woke.looked_at.push(transfer);
+                    step_output.looked_at.push(transfer);
                 }
-                Input::Level(member) => up.replica.record_level(member, LEVEL),
-                Input::HungUp(member) => up.replica.report_disconnect(member),
-                Input::Unreachable(member) => up.replica.report_unreachable(member),
-                Input::Sent(member, whole) => up.replica.report_snapshot(member, whole),
+                Input::Level(member) => process.replica.record_level(member, LEVEL),
+                Input::Disconnected(member) => process.replica.report_disconnect(member),
+                Input::Unreachable(member) => process.replica.report_unreachable(member),
+                Input::Sent(member, whole) => process.replica.report_snapshot(member, whole),
                 Input::Change(change) => {
-                    let _ = up.replica.propose_change(&change); // the caller checks the members, and repeats the request
+                    let _ = process.replica.propose_change(&change); // the caller retries
                 }
-                Input::HandOver => {
-                    up.replica.transfer_leadership();
+                Input::TransferLeadership => {
+                    process.replica.transfer_leadership();
                 }
                 Input::Read(call) => reads.push(call),
                 Input::Submit(call, command) => commands.push((call, command)),
                 Input::Written(snapshot, pin, bytes) => written = Some((snapshot, pin, bytes)),
             }
         }
-        reads.into_iter().for_each(|call| up.replica.read(call));
-        let mut net = Outbox { disk: &self.disk, posts: Vec::new() };
+        reads.into_iter().for_each(|call| process.replica.read(call));
+        let mut net = Outbox { disk: &self.disk, outgoing: Vec::new() };
         let mut work = |replica: &mut Replica<u64>| {
             let output = replica.process_ready(&mut net).map_err(exit_for_fatal_error)?;
-            woke.answers.extend(output.answers);
+            step_output.answers.extend(output.answers);
             if output.gap { Err(Exit::Planned) } else { Ok(()) }
         };
         for (call, command) in commands {
-            if up.replica.submit(command, Some(call)) {
-                work(&mut up.replica)?;
+            if process.replica.submit(command, Some(call)) {
+                work(&mut process.replica)?;
             }
         }
-        work(&mut up.replica)?;
-        woke.posts = net.posts;
+        work(&mut process.replica)?;
+        step_output.outgoing = net.outgoing;
         if let Some((snapshot, pin, bytes)) = written {
-            up.replica.end_snapshot(&snapshot, pin, bytes).map_err(exit_for_fatal_error)?;
+            process.replica.end_snapshot(&snapshot, pin, bytes).map_err(exit_for_fatal_error)?;
         }
-        if let Some(begun) = up.replica.begin_snapshot(false) {
-            up.begun = Some(begun);
-            woke.begun = true;
+        if let Some(begun) = process.replica.begin_snapshot(false) {
+            process.begun = Some(begun);
+            step_output.begun = true;
         }
-        Ok(woke)
+        Ok(step_output)
     }
 
     /// Writes the snapshot, as the maintenance thread would.
     pub fn write_snapshot(&mut self) -> Result<(), Exit> {
-        let Some(up) = &mut self.up else { return Ok(()) };
-        let Some((snapshot, pin)) = up.begun.take() else { return Ok(()) };
-        let write = || {
-            let mut writer = SnapshotWriter::new(&self.disk, &snapshot)?;
-            up.replica.machine().write_pages(&pin, |page| writer.write_page(&page))?;
-            writer.finish()
-        };
-        let bytes = match write() {
+        let Some(process) = &mut self.process else { return Ok(()) };
+        let Some((snapshot, pin)) = process.begun.take() else { return Ok(()) };
+        let bytes = match knarr_replica::write_snapshot(&self.disk, process.replica.machine(), &snapshot, &pin) {
             Err(error) if error.kind == DiskErrorKind::Full => {
                 snapshot::discard_unfinished(&self.disk).map_err(|error| exit_for_disk_error(&error))?;
                 None
             }
             written => Some(written.map_err(|error| exit_for_disk_error(&error))?),
         };
-        up.inbox.push(Input::Written(snapshot, pin, bytes));
+        process.inbox.push(Input::Written(snapshot, pin, bytes));
         Ok(())
     }
 
     /// Maintains the history and the next segment, as the maintenance thread would.
     pub fn maintain(&mut self) -> Result<(), Exit> {
-        let Some(up) = &self.up else { return Ok(()) };
-        let machine = up.replica.machine();
+        let Some(process) = &self.process else { return Ok(()) };
+        let machine = process.replica.machine();
         let settled = machine.revision(KeySpace::Cluster);
         machine.maintain(|_| settled);
-        match up.replica.group().spare_segment_job()() {
+        match process.replica.group().spare_segment_job()() {
             Err(error) if error.kind != DiskErrorKind::Full => Err(exit_for_disk_error(&error)),
             _ => Ok(()),
         }

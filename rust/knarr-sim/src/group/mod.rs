@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use knarr_base::rng::mix;
-use knarr_base::{MemberId, Rng, SeededRng, Term};
+use knarr_base::{MemberId, Rng, SeededRng, Term, panic_message};
 use knarr_raft::{Identity, LogOptions, Member, Membership};
 use knarr_replica::Options;
 use knarr_store::KeySpace;
@@ -39,9 +39,9 @@ const SETTLING_MS: u64 = 2_000;
 const CALL_TIMEOUT_MS: u64 = 12_000;
 
 /// A reintroduced bug of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupBug {
-    /// No bug is injected.
+    #[default]
     None,
     /// One member's disk reports a sync that it did not do.
     LyingSync,
@@ -58,15 +58,18 @@ pub struct GroupReport {
     pub trace: u64,
     /// The next random number of the simulation.
     pub next_random: u64,
-    /// Ended processes, terms with a leader, snapshots received from other members, changes of members.
+    /// The number of processes that ended.
     pub ends: u64,
+    /// The number of terms with a leader.
     pub terms: u64,
+    /// The number of snapshots received from other members.
     pub snapshots: u64,
+    /// The number of membership changes.
     pub changes: u64,
-    /// Acknowledged writes, answered reads, revisions received by watchers.
+    /// The number of acknowledged writes.
     pub writes: u64,
     pub reads: u64,
-    pub heard: u64,
+    pub watched_revisions: u64,
 }
 
 impl std::ops::AddAssign for GroupReport {
@@ -79,36 +82,36 @@ impl std::ops::AddAssign for GroupReport {
         self.changes += other.changes;
         self.writes += other.writes;
         self.reads += other.reads;
-        self.heard += other.heard;
+        self.watched_revisions += other.watched_revisions;
     }
 }
 
 enum Event {
-    /// A tick of a member's clock.
     Tick(MemberId, u64),
     /// A process reads its inbox.
     Wake(MemberId, u64),
     /// Delivers an input to whichever process runs on the host at that time.
     Arrive(MemberId, Input),
     /// Delivers an input only if the given incarnation is still running.
-    Tell(MemberId, u64, Input),
+    ArriveAtIncarnation(MemberId, u64, Input),
     /// The next piece of a snapshot's file arrives.
     Piece(u64),
     /// A received snapshot was not processed in time, so its transfer fails.
-    Forgotten(u64),
+    TransferTimeout(u64),
     WriteSnapshot(MemberId, u64),
-    LookAfter(MemberId, u64),
+    Maintain(MemberId, u64),
     Start(MemberId),
     Client(usize),
     Watcher(usize),
-    Overdue(u64),
+    CallTimeout(u64),
     Fault,
     /// A disk has space and is fast again.
-    Mend(MemberId),
+    RepairDisk(MemberId),
     Heal,
-    Rest,
+    StopClients,
 }
 
+#[derive(Default)]
 struct World {
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
@@ -136,7 +139,7 @@ struct World {
     pause_ms: u64,
     healed_at: Option<u64>,
     /// Clients start no new calls.
-    resting: bool,
+    clients_stopped: bool,
     over: bool,
     /// Whether to print each step, and the last printed state of each member.
     verbose: bool,
@@ -161,15 +164,12 @@ pub fn run_group_verbose(seed: u64, members: u64) -> Result<GroupReport, String>
 }
 
 fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, String> {
-    let life = std::panic::AssertUnwindSafe(|| {
+    let run = std::panic::AssertUnwindSafe(|| {
         let ended = world.run();
-        ended.map(|()| world.report.clone()).map_err(|words| format!("at {} ms: {words}", world.now))
+        ended.map(|()| world.report.clone()).map_err(|description| format!("at {} ms: {description}", world.now))
     });
-    let ended = std::panic::catch_unwind(life).unwrap_or_else(|payload| {
-        let words = payload.downcast_ref::<String>().cloned();
-        Err(words.or_else(|| payload.downcast_ref::<&str>().map(|&words| words.to_owned())).unwrap_or_default())
-    });
-    ended.map_err(|words| format!("seed {seed}, members {members}: {words}"))
+    let ended = std::panic::catch_unwind(run).unwrap_or_else(|panic| Err(panic_message(&*panic).to_owned()));
+    ended.map_err(|description| format!("seed {seed}, members {members}: {description}"))
 }
 
 /// How many milliseconds writes are interrupted when the group loses its leader: its process is killed, or its host is
@@ -193,38 +193,20 @@ impl World {
         let (keys, value_bytes_max) = (1 + rng.below(20), 1 + rng.below(1_000));
         let (fault_ms, pause_ms) = (50 << rng.below(6), 40 << rng.below(5));
         let mut world = Self {
-            now: 0,
-            queue: BTreeMap::new(),
-            scheduled: 0,
             root,
             bug,
-            hosts: BTreeMap::new(),
             options,
             members: founders.clone(),
-            members_at: knarr_base::LogIndex(0),
             founders,
             network,
-            transfers: BTreeMap::new(),
             clients: (0..2 + rng.below(5)).map(|_| Client::default()).collect(),
             watchers: (0..1 + rng.below(3)).map(|_| Watcher::default()).collect(),
-            calls: BTreeMap::new(),
-            numbers: 0,
             keys,
             value_bytes_max,
             fault_ms,
             pause_ms,
-            healed_at: None,
-            resting: false,
-            over: false,
-            verbose: false,
-            shown: BTreeMap::new(),
-            model: Model::default(),
-            leaders: LeadersByTerm::default(),
-            agreement: AgreementChecker::default(),
-            order: LinearizabilityChecker::default(),
-            outcomes: WriteOutcomes::default(),
-            report: GroupReport::default(),
             rng,
+            ..Self::default()
         };
         for id in 1..=count {
             world.add_host(MemberId(id));
@@ -290,7 +272,7 @@ impl World {
             self.clients.push(Client::default());
             self.schedule_within(500, Event::Client(self.clients.len() - 1));
         }
-        let leads = |host: &&Host| host.up.as_ref().is_some_and(|up| up.replica.standing().leads);
+        let leads = |host: &&Host| host.process.as_ref().is_some_and(|process| process.replica.standing().leads);
         let begins = 4_000 + self.rng.below(1_000);
         while self.now < begins {
             self.step()?;
@@ -316,83 +298,85 @@ impl World {
 
     fn handle(&mut self, event: Event) -> Verdict {
         match event {
-            Event::Tick(id, life) => {
-                if let Some(tick_ms) = self.running_host(id, life).map(|host| host.tick_ms) {
+            Event::Tick(id, incarnation) => {
+                if let Some(tick_ms) = self.running_host(id, incarnation).map(|host| host.tick_ms) {
                     self.deliver(id, Input::Tick(1));
-                    self.schedule_at(self.now + tick_ms, Event::Tick(id, life));
+                    self.schedule_at(self.now + tick_ms, Event::Tick(id, incarnation));
                 }
             }
-            Event::Wake(id, life) => {
+            Event::Wake(id, incarnation) => {
                 let now = self.now;
-                if let Some(host) = self.running_host(id, life) {
+                if let Some(host) = self.running_host(id, incarnation) {
                     // Postpone the wake-up while the process is paused or waits for a slow disk.
-                    if let Some(until) = host.up.as_ref().map(|up| up.busy_until).filter(|until| *until > now) {
-                        self.schedule_at(until, Event::Wake(id, life));
+                    if let Some(until) =
+                        host.process.as_ref().map(|process| process.busy_until).filter(|until| *until > now)
+                    {
+                        self.schedule_at(until, Event::Wake(id, incarnation));
                         return Ok(());
                     }
-                    let woke = host.process_inbox();
-                    return self.handle_output(id, woke);
+                    let step_output = host.process_inbox();
+                    return self.handle_output(id, step_output);
                 }
             }
             Event::Arrive(id, input) => self.deliver(id, input),
-            Event::Tell(id, life, input) => {
-                if self.running_host(id, life).is_some() {
+            Event::ArriveAtIncarnation(id, incarnation, input) => {
+                if self.running_host(id, incarnation).is_some() {
                     self.deliver(id, input);
                 }
             }
             Event::Piece(transfer) => return self.deliver_piece(transfer),
-            Event::Forgotten(transfer) => self.finish_transfer(transfer, false),
-            Event::WriteSnapshot(id, life) => {
-                if let Some(host) = self.running_host(id, life) {
+            Event::TransferTimeout(transfer) => self.finish_transfer(transfer, false),
+            Event::WriteSnapshot(id, incarnation) => {
+                if let Some(host) = self.running_host(id, incarnation) {
                     let written = host.write_snapshot();
                     self.handle_exit(id, written.err())?;
                     self.schedule_wake(id);
                 }
             }
-            Event::LookAfter(id, life) => {
-                if let Some(host) = self.running_host(id, life) {
+            Event::Maintain(id, incarnation) => {
+                if let Some(host) = self.running_host(id, incarnation) {
                     let done = host.maintain();
                     self.handle_exit(id, done.err())?;
-                    self.schedule_within(3_000, Event::LookAfter(id, life));
+                    self.schedule_within(3_000, Event::Maintain(id, incarnation));
                 }
             }
             Event::Start(id) => return self.start_process(id),
             Event::Client(client) => self.step_client(client),
             Event::Watcher(watcher) => return self.step_watcher(watcher),
-            Event::Overdue(call) => {
+            Event::CallTimeout(call) => {
                 if let Some(call) = self.calls.get(&call) {
                     return Err(format!("member {} has forgotten a call: {call:?}", call.member));
                 }
             }
             Event::Fault => self.inject_fault(),
-            Event::Mend(id) => {
+            Event::RepairDisk(id) => {
                 if let Some(host) = self.hosts.get(&id) {
                     host.disk.set_full(false);
                     host.disk.set_sync_ms(0);
                 }
             }
             Event::Heal => self.heal(),
-            Event::Rest if self.resting => self.over = true,
-            Event::Rest => {
-                self.resting = true;
-                self.schedule_at(self.now + SETTLING_MS, Event::Rest);
+            Event::StopClients if self.clients_stopped => self.over = true,
+            Event::StopClients => {
+                self.clients_stopped = true;
+                self.schedule_at(self.now + SETTLING_MS, Event::StopClients);
             }
         }
         Ok(())
     }
 
-    /// Returns the host if incarnation `life` is still running on it.
-    fn running_host(&mut self, id: MemberId, life: u64) -> Option<&mut Host> {
-        self.hosts.get_mut(&id).filter(|host| host.life == life && host.up.is_some())
+    /// Returns the host if incarnation `incarnation` is still running on it.
+    fn running_host(&mut self, id: MemberId, incarnation: u64) -> Option<&mut Host> {
+        self.hosts.get_mut(&id).filter(|host| host.incarnation == incarnation && host.process.is_some())
     }
 
     /// Adds an input for the process that a host runs, if there is one.
     fn deliver(&mut self, id: MemberId, input: Input) {
-        if let Some(up) = self.hosts.get_mut(&id).and_then(|host| host.up.as_mut()) {
+        if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
             // A busy process gets one input for all of its ticks.
-            match (up.inbox.iter_mut().find(|known| matches!(known, Input::Tick(_))), &input) {
+            match (process.inbox.iter_mut().find(|known| matches!(known, Input::Tick(_))), &input) {
                 (Some(Input::Tick(passed)), Input::Tick(more)) => *passed += more,
-                _ => up.inbox.push(input),
+                _ => process.inbox.push(input),
             }
             self.schedule_wake(id);
         }
@@ -402,42 +386,44 @@ impl World {
     fn schedule_wake(&mut self, id: MemberId) {
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if let Some(up) = host.up.as_mut().filter(|up| !up.woken && !up.inbox.is_empty()) {
-            up.woken = true;
-            let (time, life) = (up.busy_until.max(now), host.life);
-            self.schedule_at(time, Event::Wake(id, life));
+        if let Some(process) = host.process.as_mut().filter(|process| !process.woken && !process.inbox.is_empty()) {
+            process.woken = true;
+            let (time, incarnation) = (process.busy_until.max(now), host.incarnation);
+            self.schedule_at(time, Event::Wake(id, incarnation));
         }
     }
 
     /// Starts a new process on a host that is down.
     fn start_process(&mut self, id: MemberId) -> Verdict {
-        let Some(host) = self.hosts.get_mut(&id).filter(|host| host.up.is_none() && !host.gone) else { return Ok(()) };
+        let Some(host) = self.hosts.get_mut(&id).filter(|host| host.process.is_none() && !host.gone) else {
+            return Ok(());
+        };
         if std::mem::take(&mut host.loses_power) {
             host.disk.power_cycle()
         } else {
             host.disk.restart_process()
         }
-        host.life += 1;
-        let (life, tick_ms) = (host.life, host.tick_ms);
+        host.incarnation += 1;
+        let (incarnation, tick_ms) = (host.incarnation, host.tick_ms);
         if let Err(end) = host.start() {
             return self.handle_exit(id, Some(end));
         }
         let _ = host.disk.take_spent_ms();
         // Record the revisions that were replayed during the start, because no sink saw them.
-        if let Some(up) = &host.up {
-            let missed = up.replica.machine().history(KeySpace::Cluster, self.model.revision().next());
+        if let Some(process) = &host.process {
+            let missed = process.replica.machine().history(KeySpace::Cluster, self.model.revision().next());
             let missed = missed.map_err(|error| format!("member {id} starts and has no history: {error}"))?;
             for of_one in missed.chunk_by(|one, next| one.revision == next.revision) {
                 self.record_revision(of_one[0].revision, of_one)?;
             }
         }
-        self.schedule_within(tick_ms, Event::Tick(id, life));
-        self.schedule_within(1_000, Event::LookAfter(id, life));
+        self.schedule_within(tick_ms, Event::Tick(id, incarnation));
+        self.schedule_within(1_000, Event::Maintain(id, incarnation));
         // Simulate the handshakes, in which both sides report their feature level.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         for other in others {
             self.schedule_within(100, Event::Arrive(other, Input::Level(id)));
-            self.schedule_within(100, Event::Tell(id, life, Input::Level(other)));
+            self.schedule_within(100, Event::ArriveAtIncarnation(id, incarnation, Input::Level(other)));
         }
         self.check_member(id)
     }
@@ -446,7 +432,7 @@ impl World {
     fn handle_exit(&mut self, id: MemberId, end: Option<Exit>) -> Verdict {
         match end {
             None => Ok(()),
-            Some(Exit::Broken(words)) => Err(format!("member {id}: {words}")),
+            Some(Exit::Broken(description)) => Err(format!("member {id}: {description}")),
             Some(Exit::Planned) => {
                 self.stop_process(id);
                 Ok(())
@@ -462,18 +448,19 @@ impl World {
             println!("{} ms: member {id}: ends", self.now);
         }
         host.disk.kill_process();
-        host.up = None;
+        host.process = None;
         let gone = host.gone;
         // The others notice the closed connections: at once after a kill, or within 4 s after a power loss.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         let within = if self.hosts[&id].loses_power { 4_000 } else { 20 };
         for other in others {
             if !self.network.is_cut(id, other, self.now) {
-                self.schedule_within(within, Event::Arrive(other, Input::HungUp(id)));
+                self.schedule_within(within, Event::Arrive(other, Input::Disconnected(id)));
                 self.schedule_within(within, Event::Arrive(other, Input::Unreachable(id)));
             }
         }
-        let broken = self.transfers.iter().filter(|(_, transfer)| transfer.to == id && transfer.to_life.is_some());
+        let broken =
+            self.transfers.iter().filter(|(_, transfer)| transfer.to == id && transfer.to_incarnation.is_some());
         for transfer in broken.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.finish_transfer(transfer, false);
         }
@@ -485,21 +472,21 @@ impl World {
         }
     }
 
-    fn handle_output(&mut self, id: MemberId, woke: Result<StepOutput, Exit>) -> Verdict {
-        let woke = match woke {
-            Ok(woke) => woke,
+    fn handle_output(&mut self, id: MemberId, step_output: Result<StepOutput, Exit>) -> Verdict {
+        let step_output = match step_output {
+            Ok(step_output) => step_output,
             // The output of the last step is lost. Its applied entries are checked after the restart.
             Err(end) => return self.handle_exit(id, Some(end)),
         };
         self.check_member(id)?;
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
-        let (spent, life) = (host.disk.take_spent_ms(), host.life);
-        let Some(up) = &mut host.up else { return Ok(()) }; // it is not a member any more, and was switched off
-        up.busy_until = self.now + spent;
-        if woke.begun {
-            self.schedule_within(300, Event::WriteSnapshot(id, life));
+        let (spent, incarnation) = (host.disk.take_spent_ms(), host.incarnation);
+        let Some(process) = &mut host.process else { return Ok(()) }; // it was removed and switched off
+        process.busy_until = self.now + spent;
+        if step_output.begun {
+            self.schedule_within(300, Event::WriteSnapshot(id, incarnation));
         }
-        for post in woke.posts {
+        for post in step_output.outgoing {
             let sent = self.now + post.after_ms;
             let Some(file) = post.file else {
                 for time in self.network.arrival_times(id, post.to, sent) {
@@ -509,9 +496,9 @@ impl World {
             };
             let transfer = SnapshotTransfer {
                 from: id,
-                from_life: life,
+                from_incarnation: incarnation,
                 to: post.to,
-                to_life: None,
+                to_incarnation: None,
                 message: post.message,
                 file: file.into(),
                 offset: 0,
@@ -521,11 +508,11 @@ impl World {
             self.transfers.insert(number, transfer);
             self.schedule_within(20, Event::Piece(number));
         }
-        for transfer in woke.looked_at {
+        for transfer in step_output.looked_at {
             self.report.snapshots += 1;
             self.finish_transfer(transfer, true);
         }
-        for (call, answer) in woke.answers {
+        for (call, answer) in step_output.answers {
             self.handle_response(call, answer)?;
         }
         Ok(())
@@ -538,18 +525,20 @@ impl World {
         for id in new {
             self.add_host(id);
         }
-        let told = |id: MemberId| {
+        let reported = |id: MemberId| {
             let knows = |(other, host): (&MemberId, &Host)| {
-                let up = host.up.as_ref();
+                let process = host.process.as_ref();
                 *other != id
-                    && up.is_some_and(|up| up.replica.membership().was_removed(id) && !self.members.was_removed(*other))
+                    && process.is_some_and(|process| {
+                        process.replica.membership().was_removed(id) && !self.members.was_removed(*other)
+                    })
             };
             self.hosts.iter().any(knows)
         };
         let removed: BTreeSet<MemberId> = self
             .hosts
             .iter()
-            .filter(|(id, host)| !host.gone && self.members.was_removed(**id) && told(**id))
+            .filter(|(id, host)| !host.gone && self.members.was_removed(**id) && reported(**id))
             .map(|(id, _)| *id)
             .collect();
         for id in removed {
@@ -569,7 +558,7 @@ impl World {
 
     /// A random host with a running process; None if there is none.
     fn random_running_host(&mut self) -> Option<MemberId> {
-        let alive = |host: &&Host| host.up.is_some() && !host.gone && !self.members.was_removed(host.id);
+        let alive = |host: &&Host| host.process.is_some() && !host.gone && !self.members.was_removed(host.id);
         let alive: Vec<MemberId> = self.hosts.values().filter(alive).map(|host| host.id).collect();
         let at = self.rng.below(alive.len() as u64) as usize;
         alive.get(at).copied()
@@ -577,7 +566,7 @@ impl World {
 
     /// The term in which a member leads, if it does.
     fn leader_term_of(&self, id: MemberId) -> Option<Term> {
-        let standing = self.hosts.get(&id)?.up.as_ref()?.replica.standing();
+        let standing = self.hosts.get(&id)?.process.as_ref()?.replica.standing();
         standing.leads.then_some(standing.term)
     }
 }

@@ -11,6 +11,7 @@ use super::{Event, Input, World};
 use crate::invariants::Verdict;
 
 /// The links between hosts, each with a state per direction.
+#[derive(Default)]
 pub(super) struct Network {
     rng: SeededRng,
     loss: f64,
@@ -64,10 +65,10 @@ impl Network {
 /// A snapshot file in transfer.
 pub(super) struct SnapshotTransfer {
     pub from: MemberId,
-    pub from_life: u64,
+    pub from_incarnation: u64,
     pub to: MemberId,
     /// The incarnation of the receiving process; None before the first piece.
-    pub to_life: Option<u64>,
+    pub to_incarnation: Option<u64>,
     pub message: Bytes,
     pub file: Bytes,
     pub offset: usize,
@@ -81,12 +82,14 @@ impl World {
         let Some(transfer) = self.transfers.get_mut(&number) else { return Ok(()) };
         let (from, to) = (transfer.from, transfer.to);
         let cut = self.network.is_cut(from, to, self.now) || self.network.is_cut(to, from, self.now);
-        let host = self.hosts.get_mut(&to).filter(|host| host.up.is_some());
-        let Some(host) = host.filter(|host| !cut && transfer.to_life.is_none_or(|life| life == host.life)) else {
+        let host = self.hosts.get_mut(&to).filter(|host| host.process.is_some());
+        let Some(host) = host
+            .filter(|host| !cut && transfer.to_incarnation.is_none_or(|incarnation| incarnation == host.incarnation))
+        else {
             self.finish_transfer(number, false);
             return Ok(());
         };
-        transfer.to_life = Some(host.life);
+        transfer.to_incarnation = Some(host.incarnation);
         let disk: Arc<dyn Disk> = Arc::new(host.disk.process_handle());
         let end = (transfer.offset + piece_bytes).min(transfer.file.len());
         let piece = SnapshotPiece { offset: transfer.offset as u64, data: transfer.file.slice(transfer.offset..end) };
@@ -102,14 +105,14 @@ impl World {
                 Ok(received) => {
                     let message = transfer.message.clone();
                     self.deliver(to, Input::Snapshot(message, received, number));
-                    self.schedule_within(4_000, Event::Forgotten(number));
+                    self.schedule_within(4_000, Event::TransferTimeout(number));
                 }
                 Err(OpenError::Disk(_)) => self.finish_transfer(number, false),
                 Err(error) => return Err(format!("member {to} was sent a snapshot by {from}: {error}")),
             },
             Ok(None) | Err(_) => self.finish_transfer(number, false),
         }
-        if self.hosts[&to].disk.is_off() && self.hosts[&to].up.is_some() {
+        if self.hosts[&to].disk.is_off() && self.hosts[&to].process.is_some() {
             self.stop_process(to);
         }
         Ok(())
@@ -122,7 +125,11 @@ impl World {
             let within = if cut { 4_000 } else { 20 };
             self.schedule_within(
                 within,
-                Event::Tell(transfer.from, transfer.from_life, Input::Sent(transfer.to, whole && !cut)),
+                Event::ArriveAtIncarnation(
+                    transfer.from,
+                    transfer.from_incarnation,
+                    Input::Sent(transfer.to, whole && !cut),
+                ),
             );
         }
     }

@@ -13,7 +13,7 @@ use super::Verdict;
 /// Tracks the highest revision in any response so far.
 #[derive(Debug, Default)]
 pub struct LinearizabilityChecker {
-    told: Revision,
+    reported: Revision,
 }
 
 /// The highest acknowledged revision at the start of an operation.
@@ -24,12 +24,12 @@ impl LinearizabilityChecker {
     /// Records the start of an operation.
     #[must_use]
     pub fn begin(&self) -> OperationStart {
-        OperationStart(self.told)
+        OperationStart(self.reported)
     }
 
     /// Checks that a response is not stale. The operation read revision `at`, or created it if `wrote`.
     pub fn end(&mut self, began: OperationStart, at: Revision, wrote: bool) -> Verdict {
-        self.told = self.told.max(at);
+        self.reported = self.reported.max(at);
         if at > began.0 || at == began.0 && !wrote {
             return Ok(());
         }

@@ -45,11 +45,11 @@ impl WriteOutcomes {
 
     /// Checks that the history contains everything that was acknowledged.
     pub fn check(&self) -> Verdict {
-        for (write, told) in &self.acknowledged {
+        for (write, reported) in &self.acknowledged {
             let found = self.happened.get(write).copied();
-            if found.is_none() || told.is_some() && *told != found {
+            if found.is_none() || reported.is_some() && *reported != found {
                 return Err(format!(
-                    "write {write} was acknowledged at revision {told:?}, history has it at {found:?}"
+                    "write {write} was acknowledged at revision {reported:?}, history has it at {found:?}"
                 ));
             }
         }

@@ -18,9 +18,9 @@ pub fn check(model: &Model, next: Revision, revision: Revision, changes: &[Chang
 
 /// Checks that all members report the same changes for a revision.
 pub fn check_same_changes(model: &Model, revision: Revision, changes: &[Change]) -> Verdict {
-    let told = changes.iter().map(|change| (&change.key, change.record.as_ref().map(|record| &record.value)));
+    let reported = changes.iter().map(|change| (&change.key, change.record.as_ref().map(|record| &record.value)));
     let known = model.changes(revision).iter().map(|(key, value)| (key, value.as_ref()));
-    if told.eq(known) { Ok(()) } else { Err(format!("members tell different changes of revision {revision}")) }
+    if reported.eq(known) { Ok(()) } else { Err(format!("members tell different changes of revision {revision}")) }
 }
 
 #[cfg(test)]

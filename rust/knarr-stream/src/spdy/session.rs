@@ -1,6 +1,6 @@
 //! One SPDY connection: its streams with their half-closed states, pings, and its end.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -105,11 +105,8 @@ impl Session {
         self.next_stream += 2;
         self.streams.insert(stream, StreamState::default());
         let block = self.deflater.compress_headers(headers);
-        let mut payload = Vec::with_capacity(10 + block.len());
-        payload.put_u32(stream);
-        payload.put_u32(0);
-        payload.put_u16(0);
-        payload.put_slice(&block);
+        // The zeros are the associated stream, the priority and the slot.
+        let payload = [&stream.to_be_bytes()[..], &[0; 6], &block].concat();
         frame::put_control(&mut self.output, frame::SYN_STREAM, 0, &payload);
         Some(stream)
     }
@@ -117,9 +114,7 @@ impl Session {
     /// Accepts a stream that the peer opened.
     pub fn reply(&mut self, stream: StreamId, headers: &Headers) {
         let block = self.deflater.compress_headers(headers);
-        let mut payload = Vec::with_capacity(4 + block.len());
-        payload.put_u32(stream);
-        payload.put_slice(&block);
+        let payload = [&stream.to_be_bytes()[..], &block].concat();
         frame::put_control(&mut self.output, frame::SYN_REPLY, 0, &payload);
     }
 
@@ -165,10 +160,8 @@ impl Session {
     }
 
     fn put_reset(&mut self, stream: StreamId, status: u32) {
-        let mut payload = [0u8; 8];
-        payload[..4].copy_from_slice(&stream.to_be_bytes());
-        payload[4..].copy_from_slice(&status.to_be_bytes());
-        frame::put_control(&mut self.output, frame::RST_STREAM, 0, &payload);
+        let payload = [stream, status].map(u32::to_be_bytes);
+        frame::put_control(&mut self.output, frame::RST_STREAM, 0, payload.as_flattened());
     }
 
     fn remove_if_closed(&mut self, stream: StreamId) {
@@ -186,18 +179,15 @@ impl Session {
     }
 
     fn handle_data(&mut self, stream: StreamId, fin: bool, part: Bytes, events: &mut Vec<Event>) {
-        match self.streams.get(&stream) {
-            // Data for a stream that was reset here may still arrive; it is dropped, as in spdystream.
-            None => {}
-            Some(halves) if halves.received_fin => {}
-            Some(_) => {
-                if !part.is_empty() {
-                    events.push(Event::Data { stream, data: part });
-                }
-                if fin {
-                    self.handle_fin(stream, events);
-                }
-            }
+        // Data for a stream that was reset here may still arrive; it is dropped, as in spdystream.
+        if self.streams.get(&stream).is_none_or(|halves| halves.received_fin) {
+            return;
+        }
+        if !part.is_empty() {
+            events.push(Event::Data { stream, data: part });
+        }
+        if fin {
+            self.handle_fin(stream, events);
         }
     }
 

@@ -20,7 +20,7 @@ impl View {
     }
 
     pub(crate) fn take_ownership_changes(&mut self) -> OwnershipChanges {
-        self.ownership_changes.as_mut().map(|(_, touched)| std::mem::take(touched)).unwrap_or_default()
+        self.ownership_changes.as_mut().map(|(_, changes)| std::mem::take(changes)).unwrap_or_default()
     }
 
     pub(crate) fn stop_tracking_ownership(&mut self) {
@@ -28,12 +28,12 @@ impl View {
     }
 
     pub(super) fn record_ownership_change(&mut self, old: &Record, new: &Record) {
-        let Some((slots, touched)) = &mut self.ownership_changes else { return };
+        let Some((slots, changes)) = &mut self.ownership_changes else { return };
         if slots.iter().any(|&slot| old.slots[slot] != new.slots[slot]) {
-            touched.objects.insert(new.uid.clone());
+            changes.objects.insert(new.uid.clone());
         }
         if old.slots[OWNERS] != new.slots[OWNERS] {
-            touched.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
+            changes.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
         }
     }
 
@@ -41,21 +41,17 @@ impl View {
 
     /// Subscribes to creations, deletions and changes of `fields`. None subscribes to every change.
     pub fn subscribe(&mut self, fields: Option<&[&str]>, mapping: Mapping) -> Result<SubscriptionId, Error> {
-        let slots = match fields {
-            None => None,
-            Some(paths) => Some(self.slots(paths)?),
-        };
+        let slots = fields.map(|paths| self.slots(paths)).transpose()?;
         let subscription = Subscription { slots, mapping, pending: BTreeSet::new(), ended: false };
         let at = self.subscriptions.iter().position(|one| one.ended).unwrap_or(self.subscriptions.len());
         match self.subscriptions.get_mut(at) {
             Some(ended) => *ended = subscription,
             None => self.subscriptions.push(subscription),
         }
-        let records: Vec<u32> = (0..self.slab.len() as u32).collect();
-        for id in records {
-            if let Some(record) = self.slab[id as usize].take() {
+        for id in 0..self.slab.len() {
+            if let Some(record) = self.slab[id].take() {
                 self.notify(&record, &[at]);
-                self.slab[id as usize] = Some(record);
+                self.slab[id] = Some(record);
             }
         }
         Ok(SubscriptionId(at))
@@ -85,8 +81,8 @@ impl View {
         }
     }
 
-    pub(super) fn notify(&mut self, record: &Record, told: &[usize]) {
-        for &at in told {
+    pub(super) fn notify(&mut self, record: &Record, subscribers: &[usize]) {
+        for &at in subscribers {
             if self.subscriptions[at].ended {
                 continue;
             }

@@ -31,25 +31,10 @@ pub enum Mapping {
 }
 
 pub(crate) struct Subscription {
-    /// Changes that affect none of these slots are not reported; None: every change is reported, including that of the
-    /// revision.
+    /// The slots whose changes are reported. None reports every new revision.
     pub slots: Option<Vec<usize>>,
     pub mapping: Mapping,
     pub pending: BTreeSet<String>,
     /// The subscription was cancelled, and its slot is free for reuse.
     pub ended: bool,
-}
-
-impl std::fmt::Debug for Mapping {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Itself => f.write_str("Itself"),
-            Self::Containing { slot, text } => write!(f, "Containing({slot}, {text})"),
-            Self::Controller { kind } => write!(f, "Controller({kind})"),
-            Self::Namespace => f.write_str("Namespace"),
-            Self::Field { slot } => write!(f, "Field({slot})"),
-            Self::Label { name } => write!(f, "Label({name})"),
-            Self::Selected { slot, .. } => write!(f, "Selected({slot})"),
-        }
-    }
 }
