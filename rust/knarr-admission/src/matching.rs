@@ -46,7 +46,7 @@ pub enum MatchError {
 pub struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Matches every resource. It is set for policies without rules.
+    /// Whether every resource matches, as for a policy without rules.
     all: bool,
     namespaces: Result<LabelSelector, String>,
     objects: Result<LabelSelector, String>,

@@ -88,7 +88,7 @@ impl Binding {
     }
 }
 
-/// Returns the parameter objects, for each of which the policy is evaluated. Null stands for no parameters.
+/// Returns a binding's parameter objects; the policy runs once for each. A single Null means no parameters.
 fn resolve_params(
     kind: Option<&Kind>,
     wanted: Option<&ParamRef>,
@@ -200,7 +200,7 @@ struct Evaluation<'a> {
     /// The value of `namespaceObject`; None if the namespace does not exist.
     namespace_object: &'a OnceCell<Option<Value>>,
     outcome: &'a mut PolicyOutcome,
-    /// Audit annotations, with the different values of all bindings.
+    /// Audit annotations: each key with the distinct values from all bindings.
     annotations: Vec<(String, Vec<String>)>,
 }
 

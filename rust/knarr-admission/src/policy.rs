@@ -21,7 +21,7 @@ const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 #[derive(Debug)]
 pub struct Policy {
     pub name: String,
-    /// With `resource_version`, identifies the object that this policy was compiled from.
+    /// The source object's uid. Together with `resource_version`, it tells when to recompile.
     pub uid: String,
     pub resource_version: String,
     pub matching: Matcher,

@@ -20,9 +20,9 @@ pub enum Target<'a> {
         subresource: &'a str,
         /// Empty: cluster scope, or all namespaces.
         namespace: &'a str,
-        /// Empty for collections. For a list or watch with `fieldSelector=metadata.name=x`, x.
+        /// The object's name, from the path or a `metadata.name` field selector. Empty for a whole collection.
         name: &'a str,
-        /// x from `fieldSelector=spec.nodeName=x`, with which a node may list the pods bound to it.
+        /// The value of a `spec.nodeName` field selector, which lets a node list its own pods.
         node_name: Option<&'a str>,
     },
 }

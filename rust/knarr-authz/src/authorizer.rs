@@ -40,7 +40,7 @@ pub enum EscalationError {
     RoleNotFound(String),
 }
 
-/// The permissions of the users that are named by one set of bindings, by scope.
+/// The permissions that a set of bindings grants, by scope. Users with the same bindings share them.
 #[derive(Default)]
 struct Permissions {
     cluster: Grants,

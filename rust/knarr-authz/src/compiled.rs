@@ -59,7 +59,7 @@ fn verb_bit(verb: &str) -> Option<u16> {
     VERBS.iter().position(|known| *known == verb).map(|position| 1 << position)
 }
 
-/// The verbs, groups and names of one rule. Its resources share it, so memory is linear in the rule's size.
+/// The verbs, groups and names of one rule. Shared by all its resources, so that memory stays linear.
 #[derive(Debug)]
 struct Grant {
     verbs: Verbs,

@@ -50,7 +50,7 @@ impl RoleRef {
     }
 }
 
-/// Namespace (empty: cluster) and name.
+/// The namespace and name of a role or binding. The namespace is empty at cluster scope.
 pub(crate) type Key = (String, String);
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
             "Group" => Some(format!("g:{name}")),
             "ServiceAccount" => {
                 let own = subject.str_at(&["namespace"]);
-                // In a RoleBinding, a ServiceAccount without a namespace is in the binding's own.
+                // A ServiceAccount without a namespace defaults to that of the RoleBinding.
                 let namespace = if own.is_empty() { namespace } else { own };
                 (!namespace.is_empty()).then(|| format!("u:system:serviceaccount:{namespace}:{name}"))
             }

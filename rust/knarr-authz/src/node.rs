@@ -92,7 +92,7 @@ impl Graph {
         let mut known = self.0.write();
         let Some(CacheEntry::Loaded(sets)) = known.nodes.remove(node) else { return };
         for set in sets {
-            // If only `shared` and this function hold it, no other node uses this set.
+            // Drop the interned set if no other node uses it: only `shared` and this loop refer to it.
             if Arc::strong_count(&set) == 2 {
                 known.shared.remove(&set);
             }

@@ -76,7 +76,7 @@ impl Rule {
         Value::Map(map)
     }
 
-    /// Whether this rule alone allows the request. This is the simple form of the look-up in [`crate::compiled`].
+    /// Whether this rule allows the request. [`crate::compiled`] has the faster, indexed equivalent.
     pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, attributes.verb) {
             return false;

@@ -45,7 +45,7 @@ pub struct ColdReply {
 #[derive(Debug)]
 pub enum ColdBody {
     Whole(Bytes),
-    /// Written after the handler has returned. It has no time limit and takes no seat, so the handler must limit streams.
+    /// A body that is written after the handler returns. It bypasses timeouts and flow control.
     Stream(StreamReader),
 }
 
@@ -88,7 +88,7 @@ pub trait ColdHandler: Send + Sync {
     }
 }
 
-/// A resource of the core group, and the parameters that name its object. An empty text stands for no parameter.
+/// Maps a path to the core resource that it reads. The `*_from` fields name query parameters, or are empty.
 #[derive(Clone, Debug)]
 pub struct ResourceAlias {
     pub resource: String,

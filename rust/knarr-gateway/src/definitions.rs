@@ -11,7 +11,7 @@ use knarr_store::{Change, KeySpace, Sink};
 use tokio::sync::watch;
 
 const PREFIXES: [&[u8]; 2] = [b"apiextensions.k8s.io/customresourcedefinitions/", crate::aggregator::PREFIX];
-/// How long a request waits. Compiling a large definition takes some 50 ms.
+/// How long a request waits for pending definitions. Compiling a large definition takes about 50 ms.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tracks the revision of the last changed definition, and the revision up to which definitions are served.
@@ -45,7 +45,7 @@ impl Definitions {
         let changed = *self.changed.borrow();
         let mut served = self.served.subscribe();
         let caught_up = served.wait_for(|revision| *revision >= changed);
-        // After the timeout, the request finds the kind unknown.
+        // Ignore a timeout: the request then treats the kind as unknown.
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     }
 }

@@ -41,7 +41,7 @@ pub const RETURN_SECONDS: (u64, u64) = (10, 60);
 /// The timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// The interval of requests to the chosen master.
+    /// The interval between probes of the chosen master.
     pub pause: Duration,
     /// After this time without a response, another master is chosen.
     pub silence: Duration,
@@ -92,7 +92,7 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// `tls`: trusts the cluster's CA. `own`: the master on this host, if there is one.
+    /// Creates a forwarder. `tls` must trust the cluster's CA, and `own` is the master on this host, if any.
     pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, timeouts: Timeouts) -> Self {
         let shared = Shared {
             tls,
@@ -127,7 +127,7 @@ impl Forwarder {
         *self.shared.group.lock() = Some(group);
     }
 
-    /// The latest group of which a master was ready.
+    /// Returns the newest group that had a ready master.
     pub fn group(&self) -> Option<Group> {
         self.shared.group.lock().clone()
     }
@@ -205,8 +205,8 @@ impl Shared {
         None
     }
 
-    /// Probes whether a master belongs to the known group. The chosen master was just checked and is skipped, unless a
-    /// master of an earlier group could have started at its address since.
+    /// Probes whether a master belongs to the known group. The chosen master needs no probe while the cluster is in its
+    /// first group, because no older group exists.
     async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
         let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
         !needs_check
@@ -244,7 +244,7 @@ impl Shared {
         found
     }
 
-    /// Returns the masters to try although `current` works. `due` is the time of the next attempt.
+    /// Returns the masters worth switching to while `current` is healthy. `due` is the time of the next attempt.
     fn preferred_masters(&self, current: SocketAddr, due: &mut Option<Instant>) -> Vec<SocketAddr> {
         if let Some(own) = self.own {
             return if own == current { Vec::new() } else { vec![own] };

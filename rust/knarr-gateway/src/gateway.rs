@@ -55,7 +55,7 @@ pub struct Config {
     pub request_timeout: Duration,
 }
 
-/// Bytes of a body: 3 MiB, like kube-apiserver.
+/// The default limit of a request body: 3 MiB, as in kube-apiserver.
 pub const BODY_BYTES_MAX: usize = 3 << 20;
 /// Like kube-apiserver's `--request-timeout`.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ pub struct Gateway {
     pub machinery: Arc<Machinery>,
     pub authorizer: Arc<Authorizer>,
     pub tokens: Tokens,
-    /// Replaced when the key is rotated.
+    /// Signs ServiceAccount tokens. Replaced when the key is rotated.
     pub signer: ArcSwap<Signer>,
     pub login: Login,
     pub metrics: Metrics,
@@ -95,7 +95,7 @@ pub struct Gateway {
     pub(crate) clients: Clients,
     pub(crate) offload: Arc<Offload>,
     pub(crate) watches: Arc<WatchMetrics>,
-    /// Replaced when our certificate for kubelets is renewed.
+    /// The kubelet client. Replaced when its certificate is renewed.
     pub kubelets: ArcSwap<Kubelets>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) audit: OnceLock<Arc<Audit>>,
@@ -141,7 +141,7 @@ impl Gateway {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone())?;
         let flow = Flow::new(config.flow, machinery.store())?;
-        // Subscribe before the definitions, whose readers expect the aggregator to know a change already.
+        // Start the aggregator first, so that it sees each change before anyone who waits on `definitions`.
         let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = Definitions::start(&**machinery.store());
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));

@@ -16,7 +16,7 @@ pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor")
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// The largest poll factor. A node must leave a failed master well within the 40 s of its Lease.
 pub const POLL_FACTOR_MAX: u32 = 10;
-/// The number of probes that a master serves per interval, until the factor reaches its maximum.
+/// The poll factor grows by one for every this many polling nodes.
 const POLLS_MAX: usize = 200;
 
 /// Tells nodes to poll less often as their number grows. Each node polls on one anonymous connection.
@@ -84,8 +84,8 @@ impl Health {
         }
     }
 
-    /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: kube-apiserver's
-    /// check `etcd`; its argument says whether /livez asks.
+    /// Serves a health path such as `/readyz` or `/readyz/NAME`; returns None for other paths. `store` runs the `etcd`
+    /// check, and is passed true for /livez.
     pub fn respond(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         let mut reply = self.report_checks(path, query, store)?;
         if let Some(group) = self.group.read().as_ref().filter(|_| path == "/readyz") {

@@ -31,12 +31,12 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 const CONTROLLERS: &str = "system:kube-controller-manager";
 
 impl Gateway {
-    /// Whether controllers follow the leadership of this server.
+    /// Whether a controller manager is polling this server's leadership.
     pub fn has_controllers(&self) -> bool {
         self.polls.is_active()
     }
 
-    /// Waits at most `wait` for the term in which this server leads (0 for none) to differ from `known`; returns it.
+    /// Waits up to `wait` for the leadership term to differ from `known`, and returns it. 0 means not leading.
     pub async fn wait_for_term(&self, known: Term, wait: Duration) -> Term {
         let store = self.machinery.store();
         let news = async {
@@ -67,8 +67,8 @@ impl Gateway {
         let term = if user.name == CONTROLLERS { self.polls.track(wait).await } else { wait.await };
         let mut revision = Revision(0);
         if term != known && term != Term(0) {
-            // Everything that earlier leaders wrote is applied here and included in this revision. The client's watches
-            // may lag behind, so send them the revision, so that the client knows when they have caught up.
+            // This revision includes all writes of earlier leaders. Send bookmarks, so that the client can tell when
+            // its watches have caught up with it.
             revision = self.machinery.revision();
             self.machinery.hub().send_bookmarks(knarr_watch::hash_user(&user.name));
         }

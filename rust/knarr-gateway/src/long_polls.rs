@@ -10,7 +10,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct LongPolls {
-    /// Each open request has a clone.
+    /// Counts the open requests: each holds a clone.
     open: Arc<()>,
     answered: Mutex<Option<Instant>>,
 }

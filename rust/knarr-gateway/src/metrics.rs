@@ -32,13 +32,12 @@ const CERTIFICATE_BUCKETS: [f64; 14] = [
     15_552_000.0,
     31_104_000.0,
 ];
-/// Two histograms with the same values. Unlike in Kubernetes, the second one includes the time in queues and webhooks.
+/// The two latency histograms. They are identical here, whereas Kubernetes' SLI excludes queues and webhooks.
 const DURATIONS: [(&str, &str); 2] = [
     ("apiserver_request_duration_seconds", "Time until the response was ready to be sent."),
     ("apiserver_request_sli_duration_seconds", "Response time as used for service levels."),
 ];
-/// Maximum number of series; after that, requests are counted without a resource. There are only many if someone
-/// creates many CRDs.
+/// Maximum number of series, which only many CRDs can reach. Beyond it, requests are counted without resource labels.
 const SERIES_MAX: usize = 4_096;
 
 /// The labels under which a request is counted. They are not escaped, so they must be constants or validated names of

@@ -43,8 +43,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a CRI streaming server, which is on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limits of requests in progress, in total and per client. Masters and nodes are exempt. Anybody can send a token,
-/// and checking it costs an API request.
+/// Maximum concurrent requests, in total and per client; masters and nodes are exempt. The limits are needed because
+/// anybody can send a token, and checking it costs an API request.
 const CALLS_MAX: u32 = 64;
 const CLIENT_CALLS_MAX: u32 = 4;
 
@@ -55,8 +55,8 @@ pub trait NodeHandler: Send + Sync {
 
 pub enum NodeReply {
     Response(ColdReply),
-    /// The request is an upgrade (exec, attach, portforward): forward it to this CRI streaming URL. The stream carries
-    /// nothing; it is closed when the session ends.
+    /// Forwards an upgrade (exec, attach, portforward) to this CRI streaming URL. The reader carries no data: dropping
+    /// it signals the end of the session.
     Upgrade(String, StreamReader),
 }
 

@@ -25,15 +25,15 @@ use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     pub id: String,
-    /// How many recoveries and restores led to it.
+    /// The number of recoveries and restores that preceded this group.
     pub recoveries: u64,
     /// Orders groups: a successor has a greater value than its predecessors. 0 for a cluster's first group.
     pub founded: u64,
 }
 
 impl Group {
-    /// Whether a host of this group may use a master of `other`. None stands for an older release without groups, which
-    /// cannot have founded a newer one.
+    /// Whether a host in this group may use a master in `other`. None means a release that predates groups, which is
+    /// accepted only in the cluster's first group.
     #[must_use]
     pub fn admits(&self, other: Option<&Self>) -> bool {
         other.map_or(self.founded == 0, |other| other.id == self.id || other.founded > self.founded)
@@ -56,7 +56,7 @@ fn parse_member(text: &str) -> Option<(Group, u64)> {
     Some((Group { id, recoveries: number()?, founded: number()? }, number()?))
 }
 
-/// Asks several masters at once. None for each that does not respond in time.
+/// Probes the masters concurrently. A master that does not respond in time yields None.
 pub fn probe_all<'a>(
     tls: &'a Arc<ClientConfig>,
     masters: &'a [SocketAddr],

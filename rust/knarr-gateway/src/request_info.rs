@@ -34,7 +34,7 @@ pub struct RequestInfo<'a> {
 pub struct ResourcePath<'a> {
     pub group: Cow<'a, str>,
     pub version: Cow<'a, str>,
-    /// Also set for `namespaces/x` itself, because authorization expects that.
+    /// The namespace. For `namespaces/x` it is `x`, as authorization expects.
     pub namespace: Cow<'a, str>,
     pub resource: Cow<'a, str>,
     pub name: Cow<'a, str>,
@@ -147,13 +147,13 @@ impl<'a> RequestInfo<'a> {
         (!found.malformed).then(|| segments.into_iter().map(Cow::Borrowed).chain(rest).collect())
     }
 
-    /// The only object that a list or watch selects.
+    /// Returns the name if a list or watch selects a single object by `metadata.name`.
     pub fn selected_name(&self) -> Option<&str> {
         let name = self.fields.required_value("metadata.name")?;
         (self.verb != "deletecollection" && validate_path_segment(name).is_empty()).then_some(name)
     }
 
-    /// The node to whose objects the request is limited.
+    /// Returns the node if the request selects by `spec.nodeName`.
     pub fn selected_node(&self) -> Option<&str> {
         self.fields.required_value("spec.nodeName").filter(|node| !node.is_empty())
     }

@@ -76,7 +76,7 @@ impl Gateway {
     }
 }
 
-/// What a client has requested, as an object: `PodExecOptions` and the like.
+/// Builds the options object that admission sees for a stream, such as `PodExecOptions`.
 fn stream_options(resource: &str, subresource: &str, rest: &str, query: &Query<'_>) -> Value {
     let kind = match (resource, subresource) {
         ("pods", "exec") => "PodExecOptions",

@@ -22,8 +22,8 @@ pub enum Route {
 pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb: &str) -> Route {
     let named = !found.name.is_empty();
     let all_namespaces = kind.namespaced && found.namespace.is_empty();
-    // The namespace in the path selected the RoleBindings, so the object must belong to it. A Namespace belongs to
-    // itself.
+    // Reject a path with the wrong scope, because its namespace decided which RoleBindings applied. A Namespace object
+    // counts as being in its own namespace.
     let is_namespace = found.group.is_empty() && found.resource == "namespaces" && !found.in_namespace;
     let wrong_scope = if kind.namespaced {
         named && (all_namespaces || !found.in_namespace)

@@ -260,7 +260,7 @@ impl Gateway {
             Ok(_) => self.request_timeout,
             Err(status) => return reply::status(&status),
         };
-        // Boxed because it is large and would be copied with everything around it.
+        // Box the future, because it is large and would otherwise be copied with its parent.
         let mut work = Box::pin(self.serve_with_limits(call, body, upgrade, long_running));
         let answered = self.run_with_timeout(limit, run_fairly(account_of(&call.client), work.as_mut())).await;
         answered
@@ -297,7 +297,7 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// Runs `work`, and returns None after `limit`. Without a leader, most work blocks, so it then gives up after
+    /// Runs `work`, and returns None after `limit`. If the cluster has no leader, it gives up earlier, after
     /// [`LEADERLESS_WAIT`].
     async fn run_with_timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
@@ -519,7 +519,7 @@ impl Gateway {
             self.machinery.barrier().await?;
         }
         let body = body.read(self.body_bytes_max).await?;
-        // Credentials are removed here; a handler gets the user.
+        // Strip the credentials. The handler gets the authenticated user instead.
         let mut headers = crate::cold::header_texts(&call.parts.headers);
         headers.retain(|(name, _)| name != AUTHORIZATION.as_str());
         let request = ColdRequest {

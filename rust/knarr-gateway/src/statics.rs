@@ -33,8 +33,8 @@ pub struct StaticDocuments {
 }
 
 impl StaticDocuments {
-    /// Sets the document at `path` for its content type; other types at this path stay. The first one is the response
-    /// to `*/*`.
+    /// Adds or replaces the document with this path and content type. The first type added for a path is served for
+    /// `*/*`.
     pub fn set(&self, path: &str, document: Document) {
         let _writing = self.writing.lock();
         let mut table = Table::clone(&self.table.load());
@@ -61,8 +61,8 @@ impl StaticDocuments {
         let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = forms.iter().filter_map(|form| form.content_type.to_str().ok());
         let chosen = match &forms[..] {
-            // A document with a single representation ignores the Accept header. For example, clients that check tokens
-            // always get the keys.
+            // Ignore the Accept header if there is only one representation, so that token verifiers always get the
+            // keys.
             [only] => Some(only),
             _ => negotiate::choose_offer(accept, offers.clone()).and_then(|at| forms.get(at)),
         };

@@ -20,7 +20,7 @@ use crate::conn::outbound;
 use crate::conn::tls;
 use crate::proxy::locate::{self, Address};
 
-/// Go's client keeps idle connections for 90 s, and its server keeps them indefinitely.
+/// How long an idle connection is kept. For comparison, Go's client keeps them for 90 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of idle connections to all webhooks together.
 const IDLE_MAX: usize = 64;

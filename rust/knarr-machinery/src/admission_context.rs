@@ -46,7 +46,7 @@ impl Cluster for AdmissionContext<'_> {
         let others = registry.iter().filter(|other| other.prefix == own.prefix && other.serial != own.serial);
         let found = others.map(|other| {
             let (resource, mut kind) = resource_and_kind(&other.compiled);
-            // Status is the object itself; other subresources have a kind of their own.
+            // Use the subresource's own kind if it has one. `status` has the kind of its parent.
             if let Some(info) = other.compiled.subresource(subresource).filter(|info| !info.kind.is_empty()) {
                 kind = Kind { group: info.group.clone(), version: info.version.clone(), kind: info.kind.clone() };
             }

@@ -13,7 +13,7 @@ use crate::request::{Api, Request, Response, Verb};
 use crate::status::Status;
 use crate::verbs::{create, delete, list, patch, subresource, update, watch};
 
-/// Seconds without a leader until watches are ended. Elections are shorter, so the loss of a leader ends no watch.
+/// Seconds without a leader after which watches are ended. A normal election is shorter.
 const LEADERLESS_SECONDS: u64 = 3;
 
 impl Machinery {

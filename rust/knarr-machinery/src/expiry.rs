@@ -1,5 +1,5 @@
-//! Removes objects of some kinds when they have not changed for a while, such as Events after an hour. The
-//! oldest Events of the largest namespaces go earlier if all together approach their share of the store.
+//! Deletes objects that have outlived their kind's lifetime, such as Events after an hour. When Events near their size
+//! limit, the oldest in the largest namespaces are deleted early.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -63,8 +63,8 @@ pub trait Webhooks: Send + Sync {
     fn post(&self, target: Arc<Target>, body: Bytes, timeout: Duration) -> BoxFuture<Result<Bytes, String>>;
 }
 
-/// Refuses valid writes that would grant too much (privilege escalation). It is called last, with the object as it
-/// would be stored, and decides immediately from its own data.
+/// Gives the machinery access to authorization and the audit log. `may_write` rejects privilege escalation; it gets the
+/// validated object and must not block.
 pub trait Guard: Send + Sync {
     fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status>;
 

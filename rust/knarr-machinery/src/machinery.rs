@@ -129,7 +129,7 @@ impl Machinery {
         true
     }
 
-    /// Installs the new table, after versions of these kinds were added or removed.
+    /// Publishes a new registry, and refreshes the served versions of the `changed` kinds.
     fn install_registry(&self, registry: Registry, changed: &[Arc<KindEntry>]) {
         for changed in changed {
             let versions = registry.iter().filter(|entry| entry.prefix == changed.prefix);

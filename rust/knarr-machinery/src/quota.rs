@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::live_bytes::LiveBytes;
 
-/// The smallest step of the reserve. It exceeds the largest object, by which the last ordinary write may overshoot.
+/// The minimum size of a reserve step. It must exceed the largest object, because one write can overshoot the quota.
 const STEP_BYTES_MIN: usize = 4 << 20;
 /// The quota and its use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) struct Quota {
     pub objects: OnceLock<Arc<LiveBytes>>,
     /// A leaky bucket of written bytes for each namespace.
     pub recent_writes: Mutex<BTreeMap<Vec<u8>, usize>>,
-    /// The bytes that each namespace has written in this second although the history was too large.
+    /// Bytes that each namespace has written in this second while the history is over its limit.
     pub overdrafts: Mutex<BTreeMap<Vec<u8>, usize>>,
 }
 
@@ -81,7 +81,7 @@ impl Quota {
     /// Updates and returns the usage at which the reserve begins.
     pub fn update_reserve_floor(&self, usage: &QuotaUsage) -> usize {
         let known = self.floor.load(Ordering::Relaxed);
-        // Raise the floor if usage is beyond the reserve: this member caught up, or another has no quota.
+        // Raise the floor if usage exceeds the whole reserve, as after writes by a member without a quota.
         let outgrown = usage.used > known.saturating_add(5 * reserve_step_bytes(usage.quota));
         let floor = if outgrown { usage.used } else { known.min(usage.used) }.max(usage.quota);
         if floor != known {

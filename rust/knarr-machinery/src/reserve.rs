@@ -50,7 +50,7 @@ const CONTROLLER_ACCOUNT_PREFIX: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
 /// A namespace's size limit, as a multiple of the free space. Doubled for updates and Events, quadrupled for cleanup.
 const SHARE_FACTOR: usize = 8;
-/// One namespace needs at least this long to write as many bytes as the history holds.
+/// Limits a namespace's write rate: filling the history must take at least this many seconds.
 const HISTORY_FILL_SECONDS: usize = 10;
 /// Bytes per second that each namespace may write while the history awaits compaction.
 const OVERDRAFT_BYTES_MAX: usize = 256 << 10;
@@ -111,7 +111,7 @@ impl Put<'_> {
         new.saturating_sub(self.old.map_or(0, |old| live_bytes(self.key, &old.value)))
     }
 
-    /// Whether the put marks the object for deletion. That happens once, and the namespace's share allows for it.
+    /// Whether the put marks the object for deletion.
     fn begins_deletion(&self) -> bool {
         is_deleting(self.value) && self.old.is_some_and(|old| !is_deleting(&old.value))
     }
@@ -157,7 +157,7 @@ impl Machinery {
     /// Sets the quota in bytes, and the size of watch rings with it. The store needs [`StoreLimits::for_quota`].
     pub fn set_quota(&self, bytes: usize) {
         self.quota.bytes.store(bytes, Ordering::Relaxed);
-        // A restart does not renew the reserve for updates, but it leaves room for cleaning up.
+        // Place the floor so that a restart grants no new reserve for updates, but leaves room for cleanup.
         let (used, step) = (self.quota_usage().used, reserve_step_bytes(bytes));
         let floor = if used > bytes.saturating_add(4 * step) { used } else { used.saturating_sub(step) };
         self.quota.floor.store(floor.max(bytes), Ordering::Relaxed);
@@ -188,8 +188,8 @@ impl Machinery {
         StoreLimits::for_quota(self.quota.bytes.load(Ordering::Relaxed)).history_bytes_max
     }
 
-    /// Keeps one namespace from pushing the others' changes out of the history, from which watches resume. The limit
-    /// applies while a quarter of the history is in use, and allows a burst of another quarter. Errors: 429.
+    /// Limits a namespace's write rate (429), so that it cannot flush the history from which other watches resume. The
+    /// limit applies once the history is a quarter full, and allows a burst of another quarter.
     fn charge_write_rate(&self, put: &Put<'_>) -> Result<(), Status> {
         let unmetered_bytes = match put.writer {
             Writer::Server | Writer::Administrator => usize::MAX,
@@ -225,8 +225,8 @@ impl Machinery {
         self.quota.overdrafts.lock().clear();
     }
 
-    /// Returns whether the put fits its namespace's overdraft. Deletions are never refused, so one namespace can overfill
-    /// the history, and that must not stop the others.
+    /// Charges the put to its namespace's overdraft, and returns whether it fits. The overdraft lets other namespaces
+    /// write when one has overfilled the history with deletions, which are never refused.
     fn charge_overdraft(&self, put: &Put<'_>) -> bool {
         let mut overdrafts = self.quota.overdrafts.lock();
         let bytes = overdrafts.entry(namespace_of(put.key).to_vec()).or_default();
@@ -254,7 +254,7 @@ impl Machinery {
         let (growth, is_event) = (put.added_bytes(), put.key.starts_with(EVENTS));
         let (pending, others) = PendingBytes::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
-        // Check shares only above two thirds. Below that none is exceeded, even if deletion marks add a third.
+        // Skip the share check below two thirds of the limit, where no namespace can exceed its share.
         if growth > 0 && used < max && used + others + growth > max / 3 * 2 {
             self.check_namespace_share(put, used, others + growth, max)?;
         }

@@ -11,8 +11,8 @@ use knarr_schema::CompiledKind;
 use knarr_schema::ownership::{Schema, Versions};
 use knarr_value::{Map, Str, Value};
 
-/// The served versions whose objects are stored under one prefix. Their entries share this, and it changes when kinds
-/// are added or removed.
+/// The served versions of one stored resource. All their registry entries share this list, which changes when a version
+/// is added or removed.
 #[derive(Debug, Default)]
 pub(crate) struct ServedVersions(ArcSwap<Vec<Arc<CompiledKind>>>);
 

@@ -15,8 +15,8 @@ fn worker_count() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }
 
-/// The runtime of one process. A forked child inherits it without its threads, so it appends its own to the chain. The
-/// inherited one is never dropped, because it shares its descriptors with the parent.
+/// A process's runtime. A forked child inherits it without its threads, and so creates a new runtime in `child`. The
+/// inherited runtime is never dropped, because it shares descriptors with the parent.
 struct ProcessRuntime {
     process: u32,
     runtime: Runtime,

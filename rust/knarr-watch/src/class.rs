@@ -23,7 +23,7 @@ use crate::labels::StoredLabels;
 use crate::match_cache::MatchCache;
 use crate::wheel::WatcherId;
 
-/// The field that is read from the key.
+/// The name field, whose value comes from the store key rather than the object.
 pub(crate) const NAME: &str = "metadata.name";
 
 /// The selection of a watcher within a resource.
@@ -49,7 +49,7 @@ impl Selection {
         )
     }
 
-    /// Whether an object is selected. `key` is its namespace and name, `object` gives its stored form, if that is readable.
+    /// Whether the selection matches an object. `object` is called only if labels or fields are needed.
     pub fn matches<'a: 'b, 'b>(&self, key: Key<'_>, object: impl FnOnce() -> Option<&'b StoredLabels<'a>>) -> bool {
         if self.namespace.as_deref().is_some_and(|namespace| namespace != key.namespace)
             || self.name.as_deref().is_some_and(|name| name != key.name)
@@ -233,7 +233,7 @@ impl Class {
         self.watchers > 1
     }
 
-    /// Whether an index finds the few objects that this class selects.
+    /// Whether the class selects by name or by an indexed field, and so matches few objects.
     pub fn is_narrow(&self) -> bool {
         matches!(self.index_key, IndexKey::Name(_) | IndexKey::Field(..))
     }

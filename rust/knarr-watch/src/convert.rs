@@ -23,12 +23,12 @@ pub type ConvertedEvent = (Kind, Arc<Record>);
 /// One result per change, in order; None if the watch filters it out. The error is the watch's final frame.
 pub type ConversionResult = Result<Vec<Option<ConvertedEvent>>, Bytes>;
 
-/// Converts the objects of one watch, and selects them afterwards.
+/// Converts a watch's objects, and then filters them by its selectors.
 pub trait Convert: Send + Sync {
     fn convert(&self, changes: Vec<Change>) -> BoxFuture<ConversionResult>;
 }
 
-/// The conversion of a watcher's pending events, all at once.
+/// Converts a watcher's pending events in one batch.
 pub(crate) struct Conversion {
     by: Arc<dyn Convert>,
     running: Option<BoxFuture<ConversionResult>>,

@@ -19,8 +19,8 @@ pub enum Kind {
     Bookmark,
     /// Like `Bookmark`, with the annotation `k8s.io/initial-events-end`.
     InitialEventsEnd,
-    /// The watcher is further behind than the history goes back: a Status 410. `revision` is what it needed, `oldest`
-    /// is what is available.
+    /// The changes that the watcher needs have been compacted (410). `revision` is its position, and `oldest` is the
+    /// oldest available revision.
     Expired,
 }
 
@@ -104,8 +104,8 @@ impl Entry {
         frames.find(|frame| frame.encoding == encoding && frame.kind == kind).map(|frame| frame.bytes.clone())
     }
 
-    /// The frame of this change for one encoding, created when it is first needed. converted: the object in the form of the
-    /// encoding, if that is not its stored form.
+    /// Returns this change's frame for an encoding, and encodes it on first use. If `converted` is given, it replaces
+    /// the stored object.
     pub fn frame(&self, kind: Kind, encoding: EncodingId, encoder: &Encoder, converted: Option<&Arc<Record>>) -> Bytes {
         let mut cell = &self.frames;
         loop {

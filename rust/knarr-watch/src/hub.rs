@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub store: Arc<dyn Store>,
     pub clock: Arc<dyn Clock>,
     pub limits: Limits,
-    /// Starts as the value in `limits`, and follows the store's quota.
+    /// The current ring size limit. It starts at the value in `limits`, and changes with the store's quota.
     ring_bytes_max: AtomicUsize,
     wakes: WakeQueue,
     /// The revision up to which all changes have reached the rings.
@@ -85,7 +85,7 @@ pub(crate) struct Resource {
     encoders: RwLock<Vec<(u64, Encoder)>>,
     /// Caches the last bookmark frame, because most bookmarks of a tick are identical.
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
-    /// Held while older changes are read.
+    /// Serializes loads from the store's history.
     history_lock: Mutex<()>,
     pub replays: ReplayCache,
 }
@@ -118,7 +118,7 @@ impl Hub {
             gone: Arc::new(Resource::new(Bytes::new(), &[], Revision(u64::MAX), true)),
         });
         store.subscribe(Arc::clone(&shared) as Arc<dyn Sink>);
-        // Read after subscribing: a change in between is in the revision, in the ring or in both, but never in neither.
+        // Read the revision after subscribing, so that no concurrent change is missed.
         shared.seen.fetch_max(store.revision(KeySpace::Cluster).0, Ordering::AcqRel);
         Self { shared }
     }
@@ -128,9 +128,8 @@ impl Hub {
         self.shared.ring_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
-    /// Registers the resource under a key prefix of two segments (`apps/deployments/`). Registering it again returns
-    /// the same resource. `indexed` are the selectable fields for finding watchers; those of the first registration
-    /// count.
+    /// Registers the resource under a key prefix such as `apps/deployments/`. `indexed` lists the fields by which
+    /// watchers are looked up. If the prefix is already registered, returns its id and ignores `indexed`.
     pub fn register(&self, prefix: Bytes, indexed: &[&str]) -> ResourceId {
         let mut resources = self.shared.resources.write();
         if let Some(id) = resources.by_prefix.get(&prefix) {
@@ -163,8 +162,8 @@ impl Hub {
 
     /// From now on, indexes the resource's keys by a selectable field, for [`Hub::select`].
     pub fn add_index(&self, resource: ResourceId, field: &str) {
-        // Under the write lock no change is being dispatched. A change that is already stored but arrives later is
-        // added twice.
+        // Take the write lock to pause dispatching. A change that is stored but not yet dispatched is indexed twice,
+        // which is harmless.
         let resources = self.shared.resources.write();
         let Some(resource) = &resources.all[resource.0 as usize] else { return };
         let mut index = Index::new(Str::from(field));
@@ -219,8 +218,8 @@ impl Hub {
         state.index.as_ref().filter(|index| index.field() == field).map_or_else(Vec::new, |index| index.keys(value))
     }
 
-    /// The encoding that `make` returns, cached under `identity`. A second call returns the same id without calling
-    /// `make`.
+    /// Registers the encoder from `make` under `identity`. If that is already registered, returns its id without
+    /// calling `make`.
     pub fn register_encoding(&self, resource: ResourceId, identity: u64, make: impl FnOnce() -> Encoder) -> EncodingId {
         let resource = self.shared.resource(resource);
         let find = |encoders: &[(u64, Encoder)]| encoders.iter().position(|(known, _)| *known == identity);
@@ -290,7 +289,7 @@ impl Hub {
         self.each_resource(|_, state, wake| state.classes.iter_mut().for_each(|class| class.expire(wake)));
     }
 
-    /// Sends a bookmark to every watch of an owner that wants bookmarks, after it has sent all events.
+    /// Requests a bookmark on each of this user's watches that allows them. It follows any pending events.
     pub fn send_bookmarks(&self, owner: u32) {
         self.each_resource(|_, state, wake| {
             let slots = state.classes.iter_mut().flat_map(|class| &mut class.slots);
@@ -384,8 +383,8 @@ impl Resource {
         }
     }
 
-    /// Loads changes after `from` back into the ring, as far as there is space. After a start, many clients return at
-    /// once with almost the same revision, so only the first one causes the work.
+    /// Loads the changes after `from` from the store's history into the ring, if there is room. After a restart, many
+    /// clients resume from similar revisions and share this work.
     pub fn load_history(&self, shared: &Shared, from: Revision) {
         let _alone = self.history_lock.lock();
         let floor = {

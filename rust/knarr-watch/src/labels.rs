@@ -15,7 +15,7 @@ pub struct StoredLabels<'a> {
 }
 
 impl<'a> StoredLabels<'a> {
-    /// Decodes a record's header. Returns None if it is corrupt, which the store checks when loading.
+    /// Decodes a record's header. Returns None if it is corrupt.
     pub fn of(record: &'a knarr_store::Record) -> Option<Self> {
         Some(Self { stored: knarr_value::stored::decode(&record.value).ok()?, index: OnceCell::new() })
     }

@@ -14,7 +14,7 @@ use knarr_value::{Str, stored};
 use crate::class::{Key, NAME, field_of};
 use crate::ring::Ring;
 
-/// Evicted positions are removed once the index has this many more than the ring's entries can account for.
+/// The minimum number of stale positions that triggers a cleanup of the index.
 const STALE_MIN: usize = 1024;
 
 #[derive(Debug, Default)]

@@ -68,7 +68,7 @@ impl Ring {
         self.floor
     }
 
-    /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order.
+    /// Prepends `older`, which must hold all changes between `floor` and the ring's current floor, in order.
     pub fn prepend_history(&mut self, older: Vec<Entry>, floor: Revision) {
         for entry in older.into_iter().rev() {
             self.bytes += entry.memory_bytes();

@@ -84,13 +84,13 @@ pub enum WatchItem {
     End(Bytes),
 }
 
-/// This watcher's own entries, with their effect on its selection.
+/// The changes that match a watcher, each with its event type.
 type Events = VecDeque<(Arc<Entry>, Kind)>;
 
 enum Backlog {
     /// Ring positions.
     Ring(VecDeque<(u64, Kind)>),
-    /// From the store's history: this watcher's own entries.
+    /// Events that were read from the store's history.
     History(Events),
 }
 
@@ -110,7 +110,7 @@ pub struct Watcher {
     position: u64,
     encoding: EncodingId,
     first_encoding: Option<EncodingId>,
-    /// The newest revision read; `last_count` counts its events read. The watch resumes here after falling behind.
+    /// The resume point: the newest revision read. `last_count` is the number of events read at that revision.
     last: Revision,
     last_count: u32,
     ended: bool,
@@ -118,7 +118,7 @@ pub struct Watcher {
     lost: Option<Revision>,
     initial: Option<Box<InitialState>>,
     backlog: Option<Box<Backlog>>,
-    /// Read from the ring, in reverse order; empty (and unallocated) when idle.
+    /// Events waiting to be sent, in reverse order. Unallocated while the watcher is idle.
     pending: Vec<(Arc<Entry>, Kind)>,
     converting: Option<Box<Conversion>>,
     worker: Option<Worker>,
@@ -145,7 +145,7 @@ impl Watcher {
         };
         let (now, bookmark_seconds) = (shared.now_seconds(), shared.limits.bookmark_seconds);
         let deadline = now.saturating_add(spec.timeout_seconds.max(1));
-        // Like Kubernetes, which sends the last bookmark two seconds before the end.
+        // Watches of up to two seconds get no bookmarks. Kubernetes sends its last one that long before the end.
         let bookmarks = spec.bookmarks && spec.timeout_seconds > 2;
         let mut slot = Slot { bookmarks, deadline, turn: spec.turn, owner: spec.owner, taken: true, ..Slot::default() };
         slot.schedule_next_wake(now, bookmark_seconds);

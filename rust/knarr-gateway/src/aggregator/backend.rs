@@ -123,7 +123,7 @@ impl Backend {
     }
 }
 
-/// Whether a request may be sent again if its connection turns out to be closed.
+/// Whether the request is safe to retry if its connection turns out to be closed.
 fn is_repeatable(request: &Request<Upload>) -> bool {
     request.method() == Method::GET
         && request.body().size() == Some(0)

@@ -35,7 +35,7 @@ use crate::wire::upload::Upload;
 /// The prefix of the keys of APIServices.
 pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";
 const PREFIX_END: &[u8] = b"apiregistration.k8s.io/apiservices0";
-/// The user of the server's own requests for discovery and OpenAPI.
+/// The user as which this server fetches discovery and OpenAPI documents.
 const OWN_USER: &str = "system:kube-aggregator";
 /// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
@@ -60,7 +60,7 @@ impl Aggregator {
     pub(crate) fn start(store: &dyn Store) -> Result<Arc<Self>, StoreError> {
         let aggregator = Arc::new(Self::default());
         store.subscribe(aggregator.clone());
-        // The visit holds the store's lock, so an older state cannot overwrite a change.
+        // `visit` holds the store's lock, so this scan cannot overwrite a newer change.
         store.visit(KeySpace::Cluster, PREFIX, PREFIX_END, None, &mut |key, record| {
             aggregator.update(key, Some(record));
             true
@@ -104,8 +104,8 @@ impl Aggregator {
         }
     }
 
-    /// Gets a document from the server of a group version, available or not, as the aggregator's own user.
-    /// verify: whether to check the server's certificate. Errors: why there is no response.
+    /// Fetches a document as the aggregator's own user, even if the APIService is marked unavailable. `verify` enables
+    /// the check of the server's certificate.
     pub fn fetch<'a>(
         &'a self,
         machinery: &'a Machinery,

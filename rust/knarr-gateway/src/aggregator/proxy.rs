@@ -53,7 +53,7 @@ impl Gateway {
         if !backend.available {
             return Ok(reply::text(503, "service unavailable\n"));
         }
-        // Each request has a connection of its own until the client has read the response.
+        // Count one connection against the client's limit: the request occupies it until the response is read.
         let usage = client.map(|client| self.clients.acquire_usage(client, user, 1, 0)).transpose()?;
         let protocol = upgrade::requested_protocol(&parts.headers);
         // Re-encode the query, so that the backend reads what was authorized. Go skips pairs with `;` or bad escapes.

@@ -6,7 +6,7 @@ use knarr_value::{Map, Value, json, protobuf, value, yaml};
 
 /// A larger body is left out of its event.
 pub(super) const BYTES_MAX: usize = 8 << 20;
-/// In JSON and protobuf, the kind is named within this many bytes.
+/// A JSON or protobuf body names its kind within this many leading bytes.
 const KIND_BYTES_MAX: usize = 32;
 
 fn type_of(types: &TypeTable, api_version: &str, kind: &str) -> Option<TypeId> {
@@ -54,7 +54,7 @@ pub(super) fn decode(types: &TypeTable, content_type: &str, body: &[u8]) -> Opti
     value.as_map().is_some().then_some(value)
 }
 
-/// The responseStatus of a response that is a Status.
+/// Builds an event's `responseStatus`. Returns None if the response is not a Status.
 pub(super) fn status_of(response: &Value, code: u16) -> Option<Vec<u8>> {
     if (response.str_at(&["kind"]), response.str_at(&["apiVersion"])) != ("Status", "v1") {
         return None;

@@ -1,5 +1,5 @@
-//! Writes the parts of an audit.k8s.io/v1 Event as JSON, in the order of Kubernetes. Every request passes here, so the
-//! text is written directly.
+//! Writes the parts of an audit.k8s.io/v1 Event as JSON, in Kubernetes' field order. The text is written by hand for
+//! speed, because this runs for every request.
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ use knarr_value::{Str, Value};
 const USER_AGENT_BYTES_MAX: usize = 1024;
 
 thread_local! {
-    /// The last second that was formatted, without its `Z`.
+    /// Caches the last formatted timestamp, in whole seconds and without the trailing `Z`.
     static SECOND: RefCell<(i64, String)> = const { RefCell::new((i64::MIN, String::new())) };
 }
 
@@ -138,7 +138,7 @@ pub(super) fn write_time(before: &str, time: WallTime, out: &mut Vec<u8>) {
     out.extend_from_slice(&fraction);
 }
 
-/// The object of a request for a resource.
+/// An event's `objectRef`: the object that the request targets.
 #[derive(Default)]
 pub(super) struct ObjectRef {
     resource: Str,

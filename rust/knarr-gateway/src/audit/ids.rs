@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::quality::RandomState;
 
-/// A counter, hashed with two random keys that are chosen at start: 122 bits that do not repeat while the server runs.
+/// Generates ids by hashing a counter with two random keys that are chosen at startup.
 #[derive(Default)]
 pub struct RequestIds {
     count: AtomicU64,

@@ -46,7 +46,7 @@ tokio::task_local! {
     static TRAIL: Option<Arc<Trail>>;
 }
 
-/// Runs `work` as a part of the request that has this trail.
+/// Runs `work` with `trail` as the current audit trail.
 pub(crate) fn with_trail<F: Future>(trail: Option<Arc<Trail>>, work: F) -> impl Future<Output = F::Output> {
     TRAIL.scope(trail, work)
 }
@@ -61,7 +61,7 @@ pub(crate) fn with_current<T>(record: impl FnOnce(&Trail) -> T) -> Option<T> {
     TRAIL.try_with(|trail| trail.as_deref().map(record)).ok().flatten()
 }
 
-/// Runs an upgraded connection. The current request is complete when that has ended.
+/// Spawns the task of an upgraded connection. The request's audit trail stays open until the task ends.
 pub(crate) fn spawn_stream(stream: impl Future<Output = ()> + Send + 'static) {
     crate::task::spawn(with_trail(current(), stream));
 }
@@ -91,8 +91,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Returns whose queue share an event uses: the target's namespace for components and nodes, otherwise the user,
-    /// because a tenant can name any namespace in a forbidden request.
+    /// Returns the tenant that an event is charged to. For components and nodes that is the target's namespace.
+    /// Otherwise it is the user, who could name any namespace in a forbidden request.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
         let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
         self.hasher.hash_one(match *target {
@@ -161,9 +161,9 @@ fn normalized_path(info: &RequestInfo<'_>) -> Option<String> {
     is_odd.then(|| format!("/{}", info.segments().unwrap_or_default().join("/")))
 }
 
-/// An HTTP request whose user is not known yet. If the client leaves before that, it is audited without a user.
+/// An HTTP request before authentication. If the client disconnects first, the request is audited without a user.
 pub(crate) struct PendingRequest<'a> {
-    /// None: nothing is audited, or the trail has begun.
+    /// The auditor and the arrival time. None if auditing is off or the trail has already begun.
     audit: Option<(&'a Arc<Audit>, WallTime)>,
     id: &'a [u8],
     parts: &'a Parts,

@@ -82,7 +82,7 @@ fn is_empty_or_contains(list: &[String], value: &str) -> bool {
 }
 
 impl Policy {
-    /// policy: a valid audit.k8s.io/v1 Policy.
+    /// Compiles an audit.k8s.io/v1 Policy, which must be valid.
     pub fn new(policy: &Value) -> Self {
         let rule = |rule: &Value| {
             let omitted = [strings_at(policy, "omitStages"), strings_at(rule, "omitStages")].concat();

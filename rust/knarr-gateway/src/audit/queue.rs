@@ -10,7 +10,7 @@ const BATCH_BYTES: usize = 120 << 10;
 /// A tenant's queued events may use at most this multiple of the queue's free space.
 const SHARE_FACTOR: usize = 4;
 
-/// Identifies whose share of a queue an event takes.
+/// Identifies the user or namespace that an event is charged to.
 pub(crate) type TenantId = u64;
 
 struct Batch {
@@ -54,8 +54,8 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether bodies of this size leave half of the queue free, or their tenant uses little of it. Bodies must not
-    /// crowd out the records of other requests.
+    /// Whether an event may include bodies of this size. It may if half of the queue stays free, or if the tenant has
+    /// little queued. This keeps bodies from crowding out other events.
     pub(crate) fn has_room_for_bodies(&self, tenant: TenantId, bytes: usize) -> bool {
         let state = self.lock();
         let own = state.tenant_bytes.get(&tenant).unwrap_or(&0) + bytes;
@@ -108,7 +108,7 @@ impl Queue {
         self.lock().counts.lost += events;
     }
 
-    /// Accepts no more events. Those that wait can still be taken.
+    /// Closes the queue to new events. Queued events can still be taken.
     pub fn close(&self) {
         self.lock().closed = true;
         self.changed.notify_all();

@@ -1,4 +1,4 @@
-//! Connects the gateway to the audit log: its responses, and the scheduler's bindings, which pass no handler.
+//! Records the gateway's responses in the audit log, and also the scheduler's bindings, which bypass the handlers.
 
 use std::sync::Arc;
 

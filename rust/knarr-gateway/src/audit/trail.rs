@@ -24,7 +24,7 @@ const REASON: &str = "authorization.k8s.io/reason";
 const PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 /// Deprecated resources of the core group. Other kinds declare their own deprecation.
 const DEPRECATED: [&str; 2] = ["componentstatuses", "endpoints"];
-/// A thread keeps its buffer for events up to this size.
+/// The largest event buffer that a thread keeps for reuse.
 const LINE_BYTES_KEPT: usize = 64 << 10;
 
 thread_local! {
@@ -52,7 +52,7 @@ struct EventDetails {
     status: Vec<u8>,
     request: Vec<u8>,
     response: Vec<u8>,
-    /// A body was too large.
+    /// Whether a body was omitted because of its size.
     truncated: bool,
 }
 
@@ -67,7 +67,7 @@ pub struct Trail {
     impersonated_at: usize,
     /// Whether the request is a watch, a log or a proxy request.
     streams: bool,
-    /// Without a user, the only event has the stage ResponseStarted, as in Kubernetes.
+    /// If false, the request gets a single event, with the stage ResponseStarted, as in Kubernetes.
     authenticated: bool,
     /// Whether the response is an API object. Other responses may contain keys, and are never recorded.
     returns_object: bool,

@@ -50,7 +50,7 @@ pub fn user(id: &str, secret: &str, now: i64, objects: &dyn Objects) -> Option<A
     }
     let mut groups = vec![GROUP.to_owned()];
     for group in text("auth-extra-groups").unwrap_or_default().split(',').filter(|group| !group.is_empty()) {
-        // Such a token can only give membership in the bootstrappers' own groups.
+        // Reject a bootstrap token that grants a group outside `system:bootstrappers:`.
         if !group.starts_with("system:bootstrappers:") {
             return None;
         }

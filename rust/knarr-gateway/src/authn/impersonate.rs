@@ -85,7 +85,7 @@ fn requested_user(headers: &HeaderMap) -> Result<User, Status> {
     })
 }
 
-/// Namespace and name, if a ServiceAccount could have this user name.
+/// Splits a ServiceAccount's user name into namespace and name. Returns None for other users.
 fn parse_service_account(user_name: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user_name.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
     (validate_dns1123_label(namespace).is_empty() && validate_dns1123_subdomain(name).is_empty())

@@ -73,7 +73,7 @@ impl Gateway {
         let identity = || authenticate(peer, headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
         match identity() {
             Identity::User(user) => return Ok((user, self.is_public_path(info))),
-            // The cluster's own credentials come first, so they never wait for a provider.
+            // Try OIDC last, so that the cluster's own credentials never wait for a provider.
             Identity::Refused if matches!(peer.certificate, PeerCertificate::None) => {
                 if let Some(token) = bearer_token(headers)
                     && let Some(result) = Box::pin(self.login.authenticate(&token)).await
@@ -111,8 +111,8 @@ impl Gateway {
         let groups = vec!["system:unauthenticated".to_owned()];
         let user = User { name: "system:anonymous".to_owned(), groups, ..User::default() };
         if !open {
-            // Authorize now, because the connection counts as authenticated later, and some routes are open to all
-            // users.
+            // Authorize right away. Later stages treat the connection as authenticated, and some routes are open to
+            // every authenticated user.
             self.authorize(&user, &info.attributes())?;
         }
         Ok((Arc::new(user), open))

@@ -44,7 +44,7 @@ impl Issuer {
 /// The host that a credential was given to.
 #[derive(Clone, Debug)]
 pub struct Holder {
-    /// Seconds since the epoch, like `valid_from`.
+    /// When the host joined or the token was issued, in seconds since the epoch.
     since: i64,
     valid_from: Arc<AtomicI64>,
 }
@@ -83,12 +83,12 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    /// Follows the Secrets in a store. Call this before anything is written.
+    /// Loads the hosts' Secrets and subscribes to their changes. Call this before anything is written.
     pub fn follow(self: &Arc<Self>, store: &dyn Store) -> Result<(), StoreError> {
         store.subscribe(self.clone());
         let (page, _) = store.range(KeySpace::Cluster, PREFIX, PREFIX_END, None, 0)?;
         for (name, time) in page.records.iter().filter_map(|(key, record)| parse_host_secret(key, Some(record))) {
-            // A concurrent change may have brought a later time already.
+            // Keep the maximum, because a concurrent change may already have set a later time.
             self.valid_from(name).fetch_max(time, Ordering::Relaxed);
         }
         Ok(())

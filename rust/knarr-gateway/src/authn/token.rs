@@ -218,7 +218,7 @@ pub struct Tokens {
     issuer: String,
     audiences: Vec<String>,
     keys: ArcSwap<Vec<Key>>,
-    /// Also used for client certificates.
+    /// The hosts' revocation times, which also apply to client certificates.
     pub revocations: Arc<Revocations>,
     verified: RwLock<HashMap<[u8; 32], Arc<VerifiedToken>, RandomState>>,
 }
@@ -231,7 +231,7 @@ impl Tokens {
         tokens
     }
 
-    /// Accepts the tokens of these keys from now on. Those of other keys stop working, also on open connections.
+    /// Replaces the accepted keys. Tokens signed by a removed key stop working, even on open connections.
     pub fn set_keys(&self, points: Vec<Vec<u8>>) {
         let (before, mut keys) = (self.keys.load_full(), Vec::<Key>::new());
         for point in points {
@@ -301,8 +301,8 @@ impl Tokens {
             objects.is_live(plural, namespace, &bound.name, &bound.uid, now)
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| exists("pods", &claims.namespace, pod));
-        // The node in a pod's token is only informative. It must exist if the token has no pod, or if a removed host
-        // may know the token, because pods outlast their Node for a while.
+        // Check that the Node exists only if the token has no pod, or was issued to a host that has since been removed.
+        // The pod check is not enough then, because pods outlive their Node for a while.
         let is_informative = claims.pod.is_some() && !credential.is_of_former_host();
         let node = is_informative || claims.node.as_ref().is_none_or(|node| exists("nodes", "", node));
         let secret = claims.secret.as_ref().is_none_or(|secret| exists("secrets", &claims.namespace, secret));

@@ -7,7 +7,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 const NODE_PREFIX: &str = "system:node:";
 /// knarr's signers date a certificate back by this much.
 const BACKDATING_SECONDS: i64 = 300;
-/// The key in a node's `extra` that says when it joined, so that its renewed certificates can state the same.
+/// The `extra` key for a node's join time, which is copied into its renewed certificates.
 const JOINED: &str = "knarr.dev/joined";
 
 /// What a certificate says about its owner. Times are seconds since the epoch.
@@ -18,8 +18,8 @@ pub struct Subject {
     pub host: Option<(String, i64)>,
 }
 
-/// Reads `NAME:TIME` from the subject's dnQualifier, which no signing request can choose. Certificates of kubelets and
-/// earlier releases lack it; for them, this returns the node in the user's name and the time of signing.
+/// Reads the host name and join time from the subject's dnQualifier, which a signing request cannot set. Certificates
+/// of kubelets and older releases lack it, so they fall back to the user's node name and the signing time.
 fn host_and_join_time(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
     let stated = certificate.subject().iter_by_oid(&OID_X509_DN_QUALIFIER).find_map(|qualifier| {
         let (name, time) = qualifier.as_str().ok()?.rsplit_once(':')?;

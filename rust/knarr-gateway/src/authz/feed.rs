@@ -13,7 +13,7 @@ const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
 /// Records per page when starting; the store is locked for only one page at a time.
 const PAGE: usize = 1_000;
 
-/// The sink, subscribed by [`AuthzFeed::start`].
+/// Forwards store changes to the authorizer.
 pub struct AuthzFeed {
     authorizer: Arc<Authorizer>,
 }
@@ -24,13 +24,13 @@ fn split_key(key: &[u8]) -> Option<(&str, &str, &str)> {
     Some((parts.next()?, parts.next()?, parts.next()?))
 }
 
-/// `spec.nodeName`, from the header alone.
+/// Reads a pod's `spec.nodeName` from the record's header, without parsing the object.
 fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
     let stored = stored::decode(&record?.value).ok()?;
     stored.field("spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
 }
 
-/// Whether a pod has one of the two lists through which it can refer to more objects after it was bound.
+/// Whether the pod has ephemeral containers or claim statuses, which can add references after it is bound.
 fn may_gain_references(pod: &Record) -> bool {
     static FIELDS: LazyLock<[Finder<'static>; 2]> =
         LazyLock::new(|| [Finder::new("\"ephemeralContainers\""), Finder::new("\"resourceClaimStatuses\"")]);
@@ -38,9 +38,8 @@ fn may_gain_references(pod: &Record) -> bool {
 }
 
 impl AuthzFeed {
-    /// Subscribes, then reads the existing roles and bindings. Concurrent changes are applied twice, which has no effect.
-    /// The watch hub must have subscribed before: the authorizer reads a node's pods from its index, which therefore has
-    /// to change first.
+    /// Subscribes to the store, then loads the existing roles and bindings. Applying a concurrent change twice is
+    /// harmless. The watch hub must subscribe first, because the authorizer reads a node's pods from the hub's index.
     pub fn start(store: &Arc<dyn Store>, authorizer: Arc<Authorizer>) -> Result<(), StoreError> {
         let feed = Arc::new(Self { authorizer });
         store.subscribe(feed.clone());

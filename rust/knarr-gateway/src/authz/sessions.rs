@@ -1,4 +1,4 @@
-//! The second authorization of exec, attach and port-forward.
+//! An additional authorization check for exec, attach and port-forward.
 
 use knarr_authz::{Attributes, Target};
 use knarr_base::User;

@@ -14,7 +14,7 @@ use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509CertificationRequ
 pub const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
-/// The prefix of the groups by which masters are recognized outside of the API.
+/// The prefix of reserved groups, which identify masters outside the API.
 const RESERVED_GROUPS: &str = "knarr:";
 /// The group of a token for masters. Whoever joins with it gets the CA's key.
 const JOINING_MASTERS: &str = "system:bootstrappers:knarr:masters";
@@ -62,7 +62,7 @@ struct Subject {
 }
 
 impl Subject {
-    /// `encoded`: `spec.request`. Validation has checked that it has exactly one PEM block.
+    /// Parses the subject in `spec.request`. Validation has ensured that there is exactly one PEM block.
     fn parse(encoded: &str) -> Option<Self> {
         let pem = STANDARD.decode(encoded).ok()?;
         let block = Pem::iter_from_buffer(&pem).next()?.ok()?;

@@ -49,7 +49,7 @@ impl<S, G> CoalescingStream<S, G> {
         Self { stream, _guard: guard, pending_writes, waiting: None }
     }
 
-    /// Ready when it is time to write.
+    /// Delays a write that holds only bookmarks. Any other write is ready immediately.
     fn poll_delay(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.pending_writes.0.swap(NOTHING, Ordering::Relaxed) == BOOKMARKS {
             let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(BOOKMARK_DELAY)));

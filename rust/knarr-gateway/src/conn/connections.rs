@@ -20,11 +20,11 @@ use crate::limits::clients::{Usage, host_address};
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
 /// Maximum total of anonymous connections beyond the per-address limit. Each can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;
-/// Younger connections may exceed the limit, so that many nodes that connect at once do not close each other's
-/// handshakes.
+/// Surplus connections younger than this are not evicted for exceeding [`SURPLUS_MAX`]. Otherwise nodes that connect at
+/// the same time would abort each other's handshakes.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);
-/// In a full server, the time to authenticate is this times the capacity, up to [`GRACE_MAX`]. New connections wait in
-/// the kernel meanwhile.
+/// When the server is full, a connection gets this much time per unit of capacity to authenticate, up to [`GRACE_MAX`].
+/// New connections wait in the kernel meanwhile.
 const GRACE_PER_CONNECTION: Duration = Duration::from_micros(250);
 const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of authenticated connections to scan for an idle one when a new connection arrives.
@@ -41,7 +41,7 @@ pub struct StreamGuard {
 /// The order in which connections are closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EvictionRank {
-    /// Anonymous, and beyond the number that its address may have.
+    /// An anonymous connection beyond the per-address limit.
     Surplus,
     Anonymous,
     Authenticated,
@@ -104,7 +104,7 @@ impl State {
 pub struct Connections(Arc<Mutex<State>>);
 
 impl Connections {
-    /// Counts a new connection, and closes another one if there are too many. None: all others are in use.
+    /// Admits a new connection, evicting another if the server is full. Returns None if all others are busy.
     pub async fn admit(&self, address: IpAddr, capacity: usize) -> Option<ConnectionGuard> {
         let grace = GRACE_MAX.min(GRACE_PER_CONNECTION * capacity as u32);
         loop {
@@ -162,7 +162,7 @@ pub struct Connection {
     /// Requests and streams in progress.
     requests: AtomicU32,
     task: OnceLock<AbortHandle>,
-    /// Set by the first authenticated request. It counts the connection for a client that has limits.
+    /// Set by the first authenticated request. Holds the usage charged to the client, unless it is exempt.
     owner: OnceLock<Option<Usage>>,
     pub(crate) upgraded_usage: Mutex<Vec<Usage>>,
     pub(crate) credentials: Arc<ConnectionCredentials>,

@@ -35,15 +35,15 @@ const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 /// Unsent bytes of one stream's response that HTTP/2 buffers, and the size of an HTTP/1.1 connection's buffers.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
-/// Header bytes of one request: enough for a token and some cookies, many times over.
+/// Maximum size of a request's headers, with ample room for a token and cookies.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
 /// The time limit of a TLS handshake. Only an attacker or a dead peer takes longer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1.1 connection is closed after this time without a complete request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Connections that wait in the kernel: about a second of handshakes. Beyond them, a client's first packet is dropped
-/// and sent again after a second or more. Rust's default is 128.
+/// The listen backlog, enough for about a second of handshakes; Rust's default is 128. When it is full, clients are
+/// delayed by a second or more.
 const BACKLOG: i32 = 1024;
 
 static CONNECTION_COUNTER: AtomicU32 = AtomicU32::new(0);
@@ -70,7 +70,7 @@ impl PeerCertificate {
         Some(Self::User { user: Arc::new(user), not_after, credential: Credential { issuer, holder } })
     }
 
-    /// Its user, if it is still valid: a connection may outlive its certificate. `now`: seconds since the epoch.
+    /// Returns the user, unless the certificate has expired or was revoked. `now` is in seconds since the epoch.
     pub fn user(&self, now: i64) -> Option<&Arc<User>> {
         match self {
             Self::User { user, not_after, credential } if now <= *not_after && !credential.is_revoked() => Some(user),
@@ -167,7 +167,7 @@ async fn serve_connection(
     stop: watch::Receiver<bool>,
     grace: Duration,
 ) {
-    // A failure does not matter here: the connection then works without these options.
+    // Ignore errors: without TCP_NODELAY the connection is only slower.
     let _ = tcp.set_nodelay(true);
     enable_keepalive(&tcp);
     let acceptor = TlsAcceptor::from(tls.config());

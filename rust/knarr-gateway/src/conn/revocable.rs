@@ -19,7 +19,7 @@ use crate::authn::revocation::Credential;
 
 /// The time between the graceful shutdown and the failure of the socket.
 const GRACE: Duration = Duration::from_secs(1);
-/// Maximum number of credentials tracked per connection. Only a proxy sends the tokens of many nodes on one.
+/// Maximum number of credentials tracked per connection. Only a proxy for many nodes would exceed it.
 const CREDENTIALS_MAX: usize = 32;
 
 /// The credentials used on one connection, and the state of its shutdown.
@@ -46,7 +46,7 @@ impl ConnectionCredentials {
         self.ending.notified().await;
     }
 
-    /// If a credential is revoked, first requests a graceful shutdown (returns true), and next time fails the socket.
+    /// Closes in two steps if a credential is revoked: a graceful shutdown (returns true), then a socket failure.
     fn close_if_revoked(&self) -> bool {
         if !self.credentials.lock().iter().any(Credential::is_revoked) {
             return false;

@@ -74,7 +74,7 @@ struct Authority {
     issuer: Issuer,
 }
 
-/// The CAs of clients, and the settings that name them in a handshake.
+/// The trusted client CAs, and the TLS configuration that advertises them.
 struct ClientTrust {
     authorities: Vec<Authority>,
     config: Arc<ServerConfig>,
@@ -125,8 +125,8 @@ impl ServerTls {
         Ok(Self { certificate, clients, changed: watch::Sender::new(()) })
     }
 
-    /// Trusts these CAs from now on. The clients of the others lose their access, also on open connections. After an
-    /// error nothing has changed.
+    /// Replaces the client CAs. Clients of a removed CA lose access, even on open connections. On error, nothing
+    /// changes.
     pub fn set_client_ca(&self, client_ca: &[u8]) -> Result<(), TlsError> {
         let before = self.clients.load_full();
         let alpn = before.config.alpn_protocols.clone();
@@ -199,7 +199,7 @@ fn client_builder(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
 }
 
-/// Why a handshake failed, in the words of Go's client if it has any.
+/// Describes a handshake error, with Go's wording where it exists.
 pub fn describe_handshake_error(error: &std::io::Error) -> String {
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());

@@ -39,19 +39,19 @@ type Uids = (HeaderValue, HeaderValue);
 pub struct FlowLimits {
     /// Maximum number of concurrent requests, which the priority levels share.
     pub seats: usize,
-    /// How long a request waits in a queue that does not move.
+    /// How long a request waits in a stalled queue before it is rejected.
     pub wait: Duration,
-    /// Bytes of large responses that clients have not read yet.
+    /// Maximum total bytes of large responses that clients have not read yet.
     pub unread_bytes: usize,
     /// Maximum concurrent requests of one user, which leaves seats for other users of the priority level.
     pub requests: u32,
     /// Maximum total bytes of one user's large request bodies.
     pub body_bytes: u32,
-    /// Connections of one client.
+    /// Maximum connections per client.
     pub connections: usize,
-    /// Watches, logs and proxied requests of one client.
+    /// Maximum open watches, logs and proxied requests per client.
     pub streams: usize,
-    /// Requests per second of one client.
+    /// Maximum requests per second per client.
     pub rate: u32,
     /// Additional requests that a client may send after a pause.
     pub burst: u32,
@@ -60,7 +60,7 @@ pub struct FlowLimits {
 impl Default for FlowLimits {
     fn default() -> Self {
         Self {
-            // Writes share an fsync with others that wait, so many of them at once are more efficient.
+            // Allow high concurrency, because concurrent writes share an fsync.
             seats: 1_800,
             wait: Duration::from_millis(750),
             unread_bytes: UNREAD_BYTES_MAX,
@@ -116,7 +116,7 @@ impl Drop for InFlightGuard {
 }
 
 impl Flow {
-    /// From now on, follows the schemas and levels in the store.
+    /// Starts flow control, which tracks the FlowSchemas and priority levels in the store.
     pub fn new(limits: FlowLimits, store: &Arc<dyn Store>) -> Result<Self, StoreError> {
         let seats = Arc::new(Seats::new(limits.seats));
         let table = schemas::follow(store, seats.clone())?;
@@ -156,7 +156,7 @@ impl Flow {
 /// A request that has asked for a seat.
 pub struct SeatRequest {
     flow: Arc<Flow>,
-    /// The level's name is set only if it had no free seat.
+    /// None for a long-running request. The last element names the priority level if it had no free seat.
     outcome: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
     mutating: bool,
 }

@@ -21,7 +21,7 @@ const KEYS: &[u8] = b"flowcontrol.apiserver.k8s.io/";
 const KEYS_END: &[u8] = b"flowcontrol.apiserver.k8s.io0";
 const SCHEMAS: &str = "flowschemas";
 const LEVELS: &str = "prioritylevelconfigurations";
-/// There are about a dozen of each kind, unless users create more.
+/// Maximum number of schemas and levels to load at startup. A default cluster has about a dozen of each.
 const OBJECTS_MAX: usize = 10_000;
 const EXEMPT: &str = "exempt";
 const CATCH_ALL: &str = "catch-all";
@@ -52,7 +52,7 @@ struct Rule {
 enum Subject {
     User(Str),
     Group(Str),
-    /// Namespace, name.
+    /// A ServiceAccount's namespace and name.
     Account(Str, Str),
 }
 

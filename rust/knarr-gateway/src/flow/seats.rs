@@ -88,7 +88,7 @@ impl Seats {
         Self { total, state: Mutex::new(State { busy: 0, waiting: 0, timed_out: 0, levels: BTreeMap::new() }) }
     }
 
-    /// From now on, share the seats among these levels. Requests in progress keep theirs.
+    /// Redistributes the seats among these levels. Running requests keep their seats.
     pub fn set_levels(self: &Arc<Self>, levels: &BTreeMap<Arc<str>, Level>) {
         let limited = |level: &Level| if let Level::Limited { shares, .. } = level { *shares as usize } else { 0 };
         let shares = levels.values().map(limited).sum::<usize>().max(1);
@@ -172,15 +172,15 @@ impl Seats {
             *busy += 1;
             *waiting -= 1;
             let seat = Seat { seats: self.clone(), level: Some(name.clone()) };
-            // If a request was cancelled meanwhile, the next one gets its seat. Dropping the seat here would lock
-            // twice.
+            // If the request was cancelled, release its seat in this loop. Dropping the seat would deadlock on the
+            // state lock.
             if let Err(mut seat) = sender.send(seat) {
                 ended = seat.level.take();
             }
         }
     }
 
-    /// A number that changes whenever the queues of a level move.
+    /// Counts the requests that have left a level's queues. Waiters use it to detect a stall.
     pub fn dequeued_count(&self, level: &str) -> u64 {
         self.state.lock().levels.get(level).map_or(0, |usage| usage.dequeued)
     }
@@ -214,7 +214,7 @@ impl LevelState {
         self.busy < nominal || (has_free_seats && self.busy < self.seats_max)
     }
 
-    /// The first request of the next flow in turn.
+    /// Dequeues the next waiting request, taking the flows in round-robin order.
     fn pop_next_waiter(&mut self) -> Option<oneshot::Sender<Seat>> {
         let flow = self.turns.pop_front()?;
         let queue = self.flows.get_mut(&flow)?;

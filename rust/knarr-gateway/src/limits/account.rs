@@ -1,4 +1,4 @@
-//! One user's part of the server: requests in progress, their bodies, the store's queue, and time on the I/O threads.
+//! Per-user limits on concurrent requests, body sizes, pending writes and time on the I/O threads.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use knarr_machinery::Status;
 use crate::flow::FlowLimits;
 use crate::limits::shares::{Pool, Units};
 
-/// Maximum number of a user's requests that wait for its running requests to end.
+/// Maximum number of queued requests per user.
 const QUEUED_MAX: usize = 2_000;
 /// Maximum bytes that one user writes at once. The store writes in order, so they delay other users' writes.
 const WRITE_BYTES_MAX: u32 = 2 << 20;
 /// Writes up to this size, such as Lease updates, bypass [`WRITE_BYTES_MAX`]. The request limit bounds them.
 const SMALL_WRITE_BYTES: usize = 4 << 10;
-/// After a user's requests have computed for this long on the I/O threads, all other work gets a turn.
+/// The CPU time that a user's requests may spend on the I/O threads before they yield.
 const SLICE_NANOSECONDS: u64 = 1_000_000;
 /// A single poll that takes this long marks the user as slow.
 const SLOW_STEP: Duration = Duration::from_millis(10);
@@ -44,7 +44,7 @@ impl OpenCounts {
 pub struct Account {
     /// The totals over all of the user's clients.
     pub open: OpenCounts,
-    /// Rate limiter state: the time at which the user's requests so far would have ended at the allowed rate.
+    /// The rate limiter's virtual clock. Each request advances it by one interval of the allowed rate.
     pub due: AtomicU64,
     requests: Arc<Pool>,
     queued: AtomicUsize,
@@ -121,7 +121,7 @@ impl Account {
         }
     }
 
-    /// Waits until everything else that is ready has run, once for each slice that the user has used.
+    /// Yields to other tasks if the user has used up a time slice.
     async fn yield_if_over_slice(&self) {
         let _first = self.pause.lock().await;
         if self.computed.load(Ordering::Relaxed) >= SLICE_NANOSECONDS {
@@ -135,8 +135,8 @@ fn bytes_to_units(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// Runs a user's work in turns with other work. The runtime runs tasks in the order in which they became ready, so
-/// others would wait for hundreds of this user's requests instead of one.
+/// Runs `work`, yielding whenever the user has used up a time slice. The runtime is first come, first served, so other
+/// users would otherwise wait behind hundreds of this user's requests.
 pub async fn run_fairly<F: Future>(account: Option<&Account>, mut work: Pin<&mut F>) -> F::Output {
     let Some(account) = account else { return work.await };
     let mut turn = None;

@@ -25,7 +25,7 @@ use crate::limits::shares::{prune_if_full, share_holder};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-/// Each multiple of this selector size counts as another watch, because selectors stay in memory.
+/// A watch counts once more for every this many bytes of selectors, because they stay in memory.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
 /// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
@@ -39,11 +39,11 @@ const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
 pub struct Client {
     pub account: Arc<Account>,
     open: OpenCounts,
-    /// When the requests so far would have ended at the allowed rate, in nanoseconds since the server's start.
+    /// The rate limiter's virtual clock, in nanoseconds since startup. Each request advances it.
     due: AtomicU64,
 }
 
-/// Connections and streams of a client. Dropping it returns them.
+/// Connections and streams charged to a client until this value is dropped.
 pub struct Usage {
     client: Arc<Client>,
     connections: u32,
@@ -62,7 +62,7 @@ impl Drop for Usage {
 
 #[derive(Default)]
 struct ClientTable {
-    /// By a keyed hash of the user's name and the pod or host.
+    /// Clients, indexed by a hash of the user name and the pod or host.
     clients: HashMap<u64, Arc<Client>, foldhash::fast::RandomState>,
     accounts: HashMap<String, Weak<Account>>,
 }
@@ -92,8 +92,8 @@ pub fn is_control_plane(user: &User) -> bool {
         || matches!(user.name.as_str(), "system:kube-controller-manager" | "system:kube-scheduler")
 }
 
-/// Returns how many watches this watch counts as. Each further term, value or field adds one, because every change is
-/// compared with the selectors.
+/// Returns a watch's weight against the stream limit. Each additional selector term, value or field adds one, because
+/// it must be compared with every change.
 pub fn watch_weight(query: &Query<'_>) -> u32 {
     let selectors = ["labelSelector", "fieldSelector", "changedFields"].map(|name| query.get(name).unwrap_or_default());
     let weight = |text: &str| text.matches(',').count() + text.len() / SELECTOR_BYTES_PER_WATCH;

@@ -76,7 +76,7 @@ impl Offload {
         }
     }
 
-    /// Encodes the large events of a user's watch.
+    /// Returns a worker that encodes large watch events on the user's share of the threads.
     pub fn worker(self: &Arc<Self>, user: Arc<User>) -> Worker {
         let offload = self.clone();
         Arc::new(move |job| {
@@ -100,7 +100,7 @@ pub fn is_expensive_body(content_type: &str, body: &[u8]) -> bool {
 pub fn object_bytes(machinery: &Machinery, request: &Request) -> usize {
     let kind = &request.kind.compiled;
     let decodes_stored = match request.verb {
-        // JSON is copied from the store.
+        // A plain JSON read copies the stored bytes without decoding them.
         Verb::Get => {
             request.accept != Accept::default()
                 || request.options.pretty

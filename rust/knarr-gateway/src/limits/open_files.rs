@@ -1,6 +1,6 @@
 //! Derives the connection capacity from the process's limit of open files.
 
-/// Enough for twice the connections of 130,000 nodes on three masters.
+/// The connection cap: twice what each of three masters needs for 130,000 nodes.
 const CONNECTIONS_MAX: usize = 100_000;
 
 /// The number of files that this process may open now.

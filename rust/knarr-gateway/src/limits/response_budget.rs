@@ -12,7 +12,7 @@ use crate::limits::shares::{Reservation, Shares};
 use crate::wire::body::{BudgetedBody, ReplyBody};
 use crate::wire::reply::{self, Reply};
 
-/// Smaller responses are not counted, because the buffers of their connections need as much.
+/// Responses up to this size bypass the budget, because connection buffers use as much memory anyway.
 const SMALL_BYTES: usize = 64 << 10;
 /// The unit in which the budget is counted.
 const UNIT_BYTES: usize = 4 << 10;
@@ -24,7 +24,7 @@ const SHARES: u32 = 4;
 pub struct ResponseBudget {
     budget: Shares,
     units_max: u32,
-    /// How long a response waits for space while none of the others is being read.
+    /// How long a response waits for budget while no other response makes progress.
     wait: Duration,
     /// How long a client may take to read a response.
     limit: Duration,
@@ -36,8 +36,8 @@ impl ResponseBudget {
         Self { budget: Shares::new(units_max, units_max / SHARES), units_max, wait, limit }
     }
 
-    /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
-    /// After a write it gets a 504, because clients repeat a request after a 429.
+    /// Charges a response to the budget until it is read. If no budget frees up in time, returns 429 instead, or 504
+    /// for a write, which the client must not retry.
     pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(units) = self.units_needed(&reply) else { return reply };
         match Box::pin(self.budget.reserve_unless_stalled(user, units, self.wait)).await {
@@ -61,7 +61,7 @@ impl ResponseBudget {
             return self.budget_exceeded_reply();
         };
         let reply = build().await;
-        // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
+        // Accept a rebuilt response of up to twice the reserved size, or a growing list might never fit.
         if self.units_needed(&reply).unwrap_or(0) as usize > 2 * reservation.units() {
             self.budget_exceeded_reply()
         } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Waits in a queue for as long as it moves. None: `progress` has not changed for the time `wait`.
+/// Awaits `turn`. Returns None if `progress` stays unchanged for the duration `wait`.
 pub async fn wait_unless_stalled<T>(
     wait: Duration,
     progress: impl Fn() -> u64,
@@ -41,7 +41,7 @@ pub struct Pool {
     progress: AtomicU64,
 }
 
-/// Units of a pool. Dropping it returns them.
+/// Units taken from a pool. They are returned on drop.
 pub struct Units {
     pool: Arc<Pool>,
     count: u32,
@@ -69,7 +69,7 @@ impl Pool {
         self.size
     }
 
-    /// Waits for units. A request for more than exist gets all of them.
+    /// Waits for `count` units, capped at the pool's size.
     pub async fn take(self: &Arc<Self>, count: u32) -> Units {
         let count = count.min(self.size);
         self.free.acquire_many(count).await.expect("it is never closed").forget();
@@ -89,8 +89,8 @@ impl Pool {
     }
 }
 
-/// Returns whose share a user's requests use. The ServiceAccounts of a namespace have a common share, or their creator
-/// could take every share. Those of kube-system are cluster components and have one each.
+/// Returns the name that a user's usage is charged to. ServiceAccounts are grouped by namespace, so that creating more
+/// of them gains nothing. Those in kube-system are charged individually.
 pub fn share_holder(user: &str) -> &str {
     const PREFIX: &str = "system:serviceaccount:";
     match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
@@ -105,7 +105,7 @@ pub struct Shares {
     users: Mutex<HashMap<String, Weak<Pool>>>,
 }
 
-/// Units of a budget. Dropping it returns them.
+/// Units reserved from both a user's share and the total. They are returned on drop.
 pub struct Reservation {
     share: Units,
     total: Units,
@@ -128,8 +128,8 @@ impl Shares {
         Self { total: Pool::new(total), share, users: Mutex::default() }
     }
 
-    /// Waits for units. More than a share are granted only while the user holds nothing else. The user's share comes
-    /// first, so that the user's backlog does not queue in front of others.
+    /// Waits for units from the user's share first, so that one user's backlog cannot block the common pool. A request
+    /// larger than the share takes the whole share.
     pub async fn reserve(&self, user: &str, units: u32) -> Reservation {
         Reservation { share: self.share_of(user).take(units).await, total: self.total.take(units).await }
     }

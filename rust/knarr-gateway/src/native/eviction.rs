@@ -135,7 +135,7 @@ fn find_condition<'v>(object: &'v Value, kind: &str, status: &str) -> Option<&'v
     conditions(object).iter().find(|one| one.str_at(&["type"]) == kind && one.str_at(&["status"]) == status)
 }
 
-/// Whether the pod is not ready, and may be evicted without being counted.
+/// Whether the pod is unready and may be evicted without using up a disruption.
 fn may_evict_unready(pod: &Value, budget: &Value) -> bool {
     if find_condition(pod, "Ready", "True").is_some() {
         return false;
@@ -155,7 +155,7 @@ fn stale_budget_error(budget: &Value) -> Status {
     budget_violation_error(format!("The disruption budget {name} is still being processed by the server."), 10)
 }
 
-/// Why a budget allows no disruption. Its numbers mean nothing if the controller could not compute them.
+/// Explains why a budget allows no disruption. A sync failure takes precedence, since the counts are then invalid.
 fn denial_reason(budget: &Value) -> String {
     let name = budget.str_at(&["metadata", "name"]);
     let (needs, has) =
@@ -187,14 +187,14 @@ fn mark_exhausted(budget: &mut Value, now: &str) {
     budget.set_path(&["status", "conditions"], all);
 }
 
-/// A random pause that grows with the attempts. A drain evicts all pods of a node at once. Without the pause, they would
-/// all read the same revision of their budget again, and only one of them would succeed in each round.
+/// Returns a random, exponentially growing pause. A drain evicts many pods at once, and without jitter their budget
+/// updates would keep conflicting.
 fn backoff(attempt: usize) -> Duration {
     let longest = (20 << attempt.min(8)).min(PAUSE_MS_MAX);
     Duration::from_millis(RandomState::new().hash_one(attempt) % longest)
 }
 
-/// The server's own requests about one namespace.
+/// Reads and writes objects in one namespace as the API server itself.
 struct NamespaceClient<'g> {
     gateway: &'g Gateway,
     namespace: &'g str,

@@ -21,7 +21,7 @@ const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// Completes the response for an object that a client has sent.
+/// Fills in the result, usually the status, of the object that a client has posted.
 type Handler = fn(&Gateway, &ColdRequest, &mut Value) -> Result<(), Status>;
 
 /// A path, the apiVersion and kind of the object that clients send there, and the handler.
@@ -43,7 +43,7 @@ pub fn serve(gateway: &Arc<Gateway>) {
 #[derive(Clone, Copy)]
 struct ObjectType {
     api_version: &'static str,
-    /// Further versions with the same contents.
+    /// Older apiVersions that are accepted too, because their schema is the same.
     older: &'static [&'static str],
     kind: &'static str,
 }
@@ -106,7 +106,7 @@ fn shutdown_message() -> String {
     "the server has stopped".to_owned()
 }
 
-/// The result (its content type and bytes), or the error, with the warnings of admission.
+/// Builds the response from an encoded result or an error, and adds the admission warnings.
 fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<String>) -> ColdReply {
     let mut headers = Vec::new();
     let (code, content_type, body) = match answered {
@@ -143,7 +143,7 @@ impl ObjectType {
                 let unknown = protobuf::unwrap(&request.body).map_err(bad_request)?;
                 let types = gateway.machinery.types();
                 let id = self.find_type(gateway)?;
-                // Another kind is refused below, with its name.
+                // Skip decoding if the kind is wrong. The check below rejects it by name.
                 let own = unknown.kind == self.kind;
                 let decoded = if own { protobuf::decode(types, id, unknown.raw) } else { Ok(value!({})) };
                 let mut value = decoded.map_err(bad_request)?;
@@ -179,7 +179,7 @@ impl ObjectType {
         Ok(value)
     }
 
-    /// Rejects fields of the wrong type. If they counted as absent, a token could get the API's audience, say.
+    /// Rejects fields of the wrong type. Ignoring them could, for example, give a token the default audience.
     fn check_types(&self, gateway: &Gateway, value: &Value) -> Result<(), Status> {
         let (kind, version) = (self.kind, self.api_version.rsplit('/').next().unwrap_or_default());
         let id = self.find_type(gateway)?;

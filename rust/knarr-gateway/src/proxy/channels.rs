@@ -37,8 +37,7 @@ pub fn to_message(output: Output) -> Message {
     }
 }
 
-/// Writes everything, including through TLS: data that a full socket left in the session's buffer is sent only by a
-/// flush.
+/// Writes all bytes and flushes, because TLS may otherwise leave some of them in its buffer.
 pub async fn write_and_flush(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
@@ -63,8 +62,7 @@ pub async fn relay(
     let to_backend = async {
         loop {
             let input = tokio::select! {
-                // Data that the session itself must send to the kubelet: first the opening of streams, later responses
-                // to pings.
+                // Wake up to send the session's own frames, such as stream openings and ping replies.
                 () = output_pending.notified() => None,
                 next = from_client.next() => match next {
                     Some(Ok(Message::Binary(bytes))) => protocol.decode(&bytes),
@@ -121,7 +119,7 @@ pub async fn relay(
                 }
             }
         }
-        // The client may have disconnected already.
+        // Ignore send errors: the client may have disconnected.
         if let Some(output) = channels.last() {
             let _ = to_client.send(to_message(output)).await;
         }

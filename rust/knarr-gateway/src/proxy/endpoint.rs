@@ -33,7 +33,7 @@ use crate::wire::reply::Reply;
 use crate::wire::upgrade;
 use crate::wire::upload::Upload;
 
-/// A pod's headers for browsers (CORS) do not apply to the API server's origin.
+/// The CORS headers, which are stripped because a pod must not set them for the API server's origin.
 const CORS: [HeaderName; 4] = [
     ACCESS_CONTROL_ALLOW_CREDENTIALS,
     ACCESS_CONTROL_ALLOW_HEADERS,

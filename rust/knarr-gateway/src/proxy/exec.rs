@@ -96,7 +96,7 @@ async fn bridge_to_kubelet(
             // The connection is already a WebSocket, so report the failure like an exit code.
             let message = format!("Internal error occurred: {}", status.message);
             let text = if protocol.has_status() { failure_status(&message) } else { message };
-            // The client may already be gone.
+            // Ignore send errors: the client may have disconnected.
             let _ = socket.send(to_message(protocol.encode(channel::ERROR, text.as_bytes()))).await;
             let _ = socket.send(upgrade::close_message()).await;
         }

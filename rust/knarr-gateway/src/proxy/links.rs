@@ -35,7 +35,7 @@ const URL_ATTRIBUTES: [(&str, &[&str]); 24] = [
 ];
 /// Elements whose content is text, even if it looks like markup.
 const RAW_TEXT_ELEMENTS: [&str; 7] = ["script", "style", "textarea", "title", "iframe", "noframes", "xmp"];
-/// A tag that is longer than this is passed on unchanged.
+/// Maximum length of a tag to rewrite. Longer tags pass through unchanged.
 const TAG_BYTES_MAX: usize = 64 << 10;
 
 /// Rewrites the URLs of a proxied page for the client.
@@ -85,7 +85,7 @@ impl PageRewriter {
         Self { links, pending: BytesMut::new(), raw_until: None }
     }
 
-    /// Returns what can be passed on after these bytes; an incomplete tag has to wait.
+    /// Consumes a chunk and returns the rewritten output. An incomplete tag is buffered for the next call.
     pub fn feed(&mut self, piece: &[u8]) -> Bytes {
         self.pending.extend_from_slice(piece);
         let mut out = BytesMut::with_capacity(self.pending.len());
@@ -102,7 +102,7 @@ impl PageRewriter {
         out.extend_from_slice(&self.pending.split_to(count));
     }
 
-    /// Passes on text, a tag or raw text. False: more bytes are needed.
+    /// Emits the next text, tag or raw text. Returns false if more input is needed.
     fn step(&mut self, out: &mut BytesMut) -> bool {
         if let Some(end) = &self.raw_until {
             let found = self.pending.windows(end.len()).position(|window| window.eq_ignore_ascii_case(end));
@@ -131,7 +131,7 @@ impl PageRewriter {
         }
     }
 
-    /// Passes on the tag at the beginning of `pending`.
+    /// Rewrites and emits the tag at the start of `pending`. Returns false if more input is needed.
     fn rewrite_tag(&mut self, out: &mut BytesMut) -> bool {
         let Some(end) = tag_end(&self.pending) else {
             let long = self.pending.len() > TAG_BYTES_MAX;

@@ -30,7 +30,7 @@ pub fn next_round_robin() -> usize {
     TURN.fetch_add(1, Ordering::Relaxed)
 }
 
-/// An address of a Service for a webhook or an aggregated API. Administrators choose these, so it may be any address.
+/// Picks an endpoint of a webhook's or aggregated API's Service. Any address is allowed: administrators set these.
 pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port: u16) -> Result<Address, String> {
     let service = machinery.read("", "services", namespace, name);
     let service = service.ok_or_else(|| format!("service {name:?} not found"))?;

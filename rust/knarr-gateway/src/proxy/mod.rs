@@ -1,5 +1,5 @@
-//! Requests that a node or a pod answers. The node answers pods/{log,exec,attach,portforward} and nodes/proxy, the pod
-//! {pods,services}/proxy.
+//! Proxies requests to nodes (pods/log, exec, attach, portforward and nodes/proxy) and to pods (pods/proxy and
+//! services/proxy).
 //!
 //! ```text
 //!  pod --spec.nodeName--> node --status.addresses, port--> https://ADDRESS:10250/containerLogs|exec|attach|portForward/NS/POD[/CONTAINER]
@@ -41,7 +41,7 @@ use crate::wire::upgrade;
 use crate::wire::upload::Upload;
 use crate::wire::websocket_body;
 
-/// A parsed request for a node.
+/// A parsed request that is proxied to a node or pod.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub info: &'a ResourcePath<'a>,

@@ -103,7 +103,7 @@ async fn relay(socket: Socket, backend: Upgraded) {
                 break;
             }
         }
-        // The client may have disconnected already.
+        // Ignore send errors: the client may have disconnected.
         let _ = to_client.send(upgrade::close_message()).await;
     };
     tokio::select! {

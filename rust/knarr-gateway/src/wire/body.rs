@@ -21,11 +21,11 @@ use crate::limits::shares::Reservation;
 /// An error while a body is sent. It ends the connection or stream.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Bytes joined into one frame of a busy watch: small enough to keep data flowing, large enough to fill TLS records and
-/// h2 frames.
+/// Maximum bytes of watch events joined into one frame: small enough to keep data flowing, and large enough to fill TLS
+/// records.
 const JOINED_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes returned at once. HTTP/2 buffers everything it gets while the client does not read, regardless of the size.
+/// Maximum frame size. HTTP/2 buffers a whole frame, however large, while the client is not reading.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 
 /// Takes the next frame. Frames of a large body are copies, because a slice in HTTP/2's buffer would keep the whole
@@ -47,7 +47,7 @@ pub enum ReplyBody {
     One(Bytes),
     Many(VecDeque<Bytes>),
     Watch(Box<WatchBody>),
-    /// Another body, which counts against the budget for unread responses.
+    /// A wrapped body that is charged to the budget for unread responses.
     Budgeted(BudgetedBody),
     Stream(Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>),
 }
@@ -104,7 +104,7 @@ impl ReplyBody {
         }
     }
 
-    /// Holds the guard until a stream has ended. Other bodies drop it.
+    /// Keeps the guard alive until a streamed body ends. A complete body drops it immediately.
     pub(crate) fn attach_guard(&mut self, guard: StreamGuard) {
         match self {
             Self::Empty | Self::One(_) | Self::Many(_) => {}
@@ -195,7 +195,7 @@ struct ReservedBody {
     reservation: Option<Reservation>,
 }
 
-/// A body that counts as unread. It is dropped at its time limit.
+/// A body that is charged to the response budget, and dropped if the client does not read it in time.
 pub struct BudgetedBody {
     reserved: Arc<Mutex<Option<ReservedBody>>>,
     timer: AbortHandle,
@@ -207,8 +207,7 @@ impl BudgetedBody {
         let late = reserved.clone();
         let timer = crate::task::spawn(async move {
             tokio::time::sleep(limit).await;
-            // A connection that waits for its client does not poll the body any more, so the body must be removed from
-            // outside.
+            // Drop the body from this timer, because a stalled connection no longer polls it.
             let mut reserved = late.lock();
             if reserved.as_ref().is_some_and(|reserved| reserved.reservation.is_some()) {
                 *reserved = None;
@@ -299,7 +298,7 @@ impl WatchBody {
             return Poll::Ready(Some(frame));
         }
         let mut joined: Option<BytesMut> = None;
-        // A poll that finds nothing registers the waker. Collected frames are sent first, and then hyper polls again.
+        // Join all events that are ready, up to the size limit.
         while let Poll::Ready(Some(next)) = self.poll_event(cx) {
             let length = joined.as_ref().map_or(first.len(), BytesMut::len);
             if length + next.len() > JOINED_BYTES_MAX {

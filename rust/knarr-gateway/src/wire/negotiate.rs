@@ -9,7 +9,7 @@ const TYPES: [(&str, Encoding); 3] = [
     ("application/vnd.kubernetes.protobuf", Encoding::Protobuf),
 ];
 
-/// The media types for a kind and a stream, in Kubernetes' words. suffix: parameters of each.
+/// Lists the supported media types for an error message, each followed by `suffix`.
 fn supported_media_types(protobuf: bool, stream: bool, suffix: &str) -> String {
     let offered = TYPES.iter().filter(|(_, encoding)| match encoding {
         Encoding::Json => true,
@@ -19,9 +19,8 @@ fn supported_media_types(protobuf: bool, stream: bool, suffix: &str) -> String {
     offered.map(|(name, _)| format!("{name}{suffix}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Chooses among the header's clauses: highest quality first, then in their order. protobuf: whether the kind supports
-/// it; its metadata always does. Errors: 406 if none is supported. Kubernetes has one message for unknown media types,
-/// and another for unsupported forms or versions.
+/// Negotiates the response format, by quality and then by order in the header. `protobuf` says whether the kind
+/// supports protobuf; metadata-only responses always do. Errors: 406 if nothing is acceptable.
 pub fn accept(header: Option<&str>, verb: Verb, protobuf: bool) -> Result<Accept, Status> {
     let stream = verb == Verb::Watch;
     let header = header.unwrap_or_default().trim();

@@ -19,7 +19,7 @@ pub const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-
 pub static AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
 thread_local! {
-    /// The last second that was formatted.
+    /// Caches the Date header for the current second.
     static DATE: RefCell<(u64, HeaderValue)> = const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
 }
 
@@ -105,8 +105,8 @@ pub(crate) fn warning_values(warnings: &[String]) -> impl Iterator<Item = String
 #[derive(Clone, Copy)]
 struct Terminated;
 
-/// The response for a request that the gateway itself rejects. A 429 or 504 counts as a termination, unlike those of
-/// a handler: an eviction that a budget blocks also gets 429.
+/// Builds the response for a request that the gateway rejects, and counts a 429 or 504 as a termination. A handler's
+/// own 429, such as for a blocked eviction, does not count.
 pub(crate) fn rejection(reason: &Status) -> Reply {
     let mut response = status(reason);
     if matches!(response.status().as_u16(), 429 | 504) {

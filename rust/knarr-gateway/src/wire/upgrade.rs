@@ -138,7 +138,7 @@ pub fn close_message() -> Message {
 /// response to it (RFC 6455, 5.5.1).
 pub async fn flush_and_close(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
     let Ok(mut socket) = to_client.reunite(from_client) else { return };
-    // The client may have disconnected already.
+    // Ignore errors: the client may have disconnected.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
         let _ = socket.flush().await;
         socket.get_mut().shutdown().await
@@ -171,7 +171,7 @@ async fn copy_both_ways(
     }
 }
 
-/// An empty reader that reports when it is read.
+/// An empty reader that is chained after another to signal its EOF.
 struct EndSignal<'a>(&'a Notify);
 
 impl AsyncRead for EndSignal<'_> {

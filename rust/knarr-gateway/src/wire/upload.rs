@@ -19,7 +19,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Upload {
     arriving: Option<Incoming>,
     in_memory: Bytes,
-    /// With HTTP/1, the connection's next request comes after this body.
+    /// True for HTTP/1, where the body must be consumed before the next request can be read.
     blocks_connection: bool,
 }
 
@@ -97,6 +97,6 @@ async fn drain(mut body: Incoming) {
             left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
         }
     };
-    // Whether it ended in time does not change the response.
+    // Ignore a timeout, which does not affect the response.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, discard).await;
 }

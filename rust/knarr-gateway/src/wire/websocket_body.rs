@@ -109,7 +109,7 @@ async fn send_body(socket: Socket, mut body: ReplyBody, framing: Framing) {
                 return;
             }
         }
-        // The client may already be gone.
+        // Ignore send errors: the client may have disconnected.
         let _ = to_client.send(upgrade::close_message()).await;
     };
     let leaving = async {

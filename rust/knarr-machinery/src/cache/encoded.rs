@@ -16,7 +16,7 @@ use crate::status::Status;
 /// The overhead per entry besides key and object: the map's entry, and the headers of both.
 const ENTRY_BYTES: usize = 128;
 
-/// The kind's serial number with an object's revision and key, or with revision 0 and the object's stored bytes.
+/// A cache key: (kind serial, revision, store key). Conversions use (kind serial, 0, stored bytes).
 pub(crate) type Key = (u64, Revision, Bytes);
 
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ impl EncodingCache {
         if let Some(found) = self.find(&id) {
             return Ok(found);
         }
-        // Encode without holding the lock, because this takes microseconds.
+        // Encode outside the lock, so that other requests are not blocked.
         let object = Bytes::from(encode()?);
         self.put(id, object.clone());
         Ok(object)

@@ -27,7 +27,7 @@ use crate::encode::object;
 use crate::registry::KindEntry;
 use crate::status::Status;
 
-/// The size up to which a piece is filled, except for larger objects.
+/// The target size of a piece. A single larger object exceeds it.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The objects of a range, each preceded by a comma.
@@ -48,7 +48,7 @@ struct Pieces {
     bytes: usize,
     /// The time of the last list request.
     second: Option<u64>,
-    /// A kind that was too large for the cache is not tried again before this second.
+    /// The earliest second at which to cache this kind again, after it overflowed the cache.
     not_before: u64,
 }
 

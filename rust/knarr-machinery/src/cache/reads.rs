@@ -43,7 +43,7 @@ impl ObjectCache {
         {
             return Ok(Arc::clone(&known.value));
         }
-        // Parse without holding the lock, because this takes microseconds.
+        // Parse outside the lock, so that other requests are not blocked.
         let value = Arc::new(object::decode_record(entry, record)?);
         let known = CachedObject { serial: entry.serial, revision: record.mod_revision, value: Arc::clone(&value) };
         let mut objects = self.0.lock();

@@ -1,4 +1,4 @@
-//! Caches updates that may be repeated with a new time, for `verbs/renew`.
+//! Caches templates of heartbeat updates, for the fast path in `verbs/renew`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

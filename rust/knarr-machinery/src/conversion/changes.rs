@@ -15,7 +15,7 @@ use crate::request::{Accept, Request};
 use crate::status::Status;
 use crate::verbs::list::Selection;
 
-/// Converts the objects of a watch. Labels and fields may differ between versions, so it selects them afterwards.
+/// Converts a watch's objects and then applies its selectors, because labels and fields may differ between versions.
 #[derive(Clone)]
 pub(crate) struct WatchConverter {
     conversions: Arc<Conversions>,

@@ -52,7 +52,7 @@ type BatchResult = Arc<Result<Vec<Bytes>, Status>>;
 struct PendingConversion {
     answer: Shared<BoxFuture<BatchResult>>,
     index: usize,
-    /// Whether the batch has only this object, so that any error must be about it.
+    /// Whether this object is alone in its batch, and so must be the cause of any error.
     alone: bool,
 }
 
@@ -150,8 +150,8 @@ impl Conversions {
         Ok(records)
     }
 
-    /// Converts records for a request. A request for metadata succeeds even if the webhook fails, with the stored
-    /// labels and annotations, because one kind must not stop the garbage collector.
+    /// Converts records for a request. If the webhook fails, a metadata-only request gets the unconverted records, so
+    /// that a broken webhook cannot stall the garbage collector.
     async fn convert_for_request(
         self: &Arc<Self>,
         accept: Accept,

@@ -19,8 +19,8 @@ use crate::request::{Accept, Encoding, Form, Request, Response};
 use crate::status::Status;
 use crate::write::result::{WriteKind, WriteResult};
 
-/// Lists are sent in pieces of at most this many bytes (except for larger items). Allocators keep blocks of this size,
-/// and CPU caches hold them until they are encrypted. With 256 KiB, each piece was newly mapped and its pages cleared.
+/// The target size of a list's chunks. Blocks of this size are reused by the allocator and fit in CPU caches, whereas
+/// 256 KiB blocks are mapped and zeroed each time.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The end of a list in JSON.
@@ -214,7 +214,7 @@ impl Chunks {
         if index > 0 {
             self.open.push(b',');
         }
-        // A piece grows once, from the size of a short list to its full size, and is never copied again.
+        // Start with a small buffer for short lists, and grow it to a full chunk in one step.
         if self.open.capacity() == 0 {
             self.open.reserve(bytes + 64);
         } else if self.open.len() + bytes > CHUNK_BYTES {
@@ -236,7 +236,7 @@ impl Chunks {
 /// metadata is known.
 pub(crate) struct JsonListWriter<'a> {
     entry: &'a KindEntry,
-    /// PartialObjectMetadata with this version of meta.k8s.io, or whole objects.
+    /// The meta.k8s.io version for a PartialObjectMetadata list; None for full objects.
     partial: Option<&'static str>,
     chunks: Chunks,
     count: usize,

@@ -67,7 +67,7 @@ pub(crate) fn decode_for_metadata(entry: &KindEntry, bytes: &[u8], revision: Rev
     Ok(object)
 }
 
-/// The object of a record in the stored version, without kind and apiVersion. `entry` is another version of it.
+/// Decodes a record in the storage version of `entry`'s kind, without kind and apiVersion.
 pub(crate) fn stored_value(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = decode_header(bytes)?;
     let value = record.to_value(revision).map_err(corrupt_record)?;
@@ -155,7 +155,7 @@ pub(crate) fn append_partial(version: &str, bytes: &[u8], revision: Revision, ou
     out.extend_from_slice(b"\",");
     out.extend_from_slice(&before[1..]);
     append_revision(revision, out);
-    // `before` has opened the object and its metadata, and ends within a string: `after` begins with its closing quote.
+    // Copy the rest of the metadata. `after` starts at the closing quote of the resourceVersion.
     let end = end_of_metadata(after).ok_or_else(|| corrupt_record("metadata does not end"))?;
     out.extend_from_slice(&after[..end]);
     out.push(b'}');

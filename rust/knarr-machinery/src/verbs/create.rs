@@ -45,8 +45,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     answer::write_response(machinery, request, created, warnings).await
 }
 
-/// Admits, completes, validates and stores an object that is already decoded, defaulted and has owners. Used by create,
-/// apply and by an update that may create the object.
+/// Admits, validates and stores a decoded object that already has its defaults and managedFields. Used by create, and
+/// by an apply or update of a missing object.
 ///
 /// Errors: 409 AlreadyExists, and refusals by admission, hooks and rules.
 pub(crate) async fn store_new(
@@ -154,7 +154,7 @@ struct CreateRetryState {
     created: WallTime,
     /// The random suffix for names that admission generates.
     suffix: String,
-    /// The name from generateName, until it turns out to be taken.
+    /// The generated name. Reset after a name collision.
     name: Option<String>,
     hooks: HookCache,
 }

@@ -125,7 +125,7 @@ fn check_fields(entry: &KindEntry, fields: &FieldSelector) -> Result<(), Status>
         if is_metadata(&term.field) || own().any(|field| *field == term.field) {
             continue;
         }
-        // For kinds without selectable fields of their own, the message comes from a different function of Kubernetes.
+        // Match Kubernetes, whose message differs for built-in kinds that have no selectable fields.
         return Err(Status::bad_request(if entry.compiled.custom.is_some() || own().next().is_some() {
             format!("field label not supported: {}", term.field)
         } else {
@@ -252,7 +252,7 @@ struct ListPlan {
     from: Bytes,
     to: Bytes,
     at: Option<Revision>,
-    /// The oldest revision that the client accepts. The hub already has all writes acknowledged before the request.
+    /// The oldest revision that the client accepts.
     at_least: Revision,
     limit: usize,
     /// The object's key, if the list selects a single object by name.

@@ -164,8 +164,8 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
     })
 }
 
-/// Whether the writer is the last in the list of owners, and the only owner of the field. Then a renewal changes only
-/// that owner's time.
+/// Whether the writer is the last entry in managedFields and the sole owner of the heartbeat field. If so, a renewal
+/// changes only that entry's time.
 fn is_last_owner(compiled: &CompiledKind, request: &Request, value: &Value) -> bool {
     let owners = value.path(&["metadata", "managedFields"]).and_then(Value::as_list).unwrap_or_default();
     let Some((last, others)) = owners.split_last() else { return false };
@@ -184,8 +184,8 @@ fn is_last_owner(compiled: &CompiledKind, request: &Request, value: &Value) -> b
         && !others.iter().any(owns)
 }
 
-/// The objects that admission reads, as they were when the update was written at `revision`. None: they have changed
-/// since, or admission reads all objects of a kind. The amounts in counters do not depend on the field.
+/// Returns the keys and revisions that admission reads for this update. Returns None if any has changed since
+/// `revision`, or if admission reads a whole range. Quota counters are skipped, because a heartbeat cannot change them.
 fn admission_read_set(
     machinery: &Machinery,
     request: &Request,

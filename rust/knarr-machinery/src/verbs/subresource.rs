@@ -46,8 +46,8 @@ pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<R
     }
 }
 
-/// Creates a subresource of an object of kind `entry`: the object in the path or, if the path is that of a collection,
-/// the one named in the body.
+/// Handles a POST to a subresource, such as a binding. The parent object is named in the path or, for a collection
+/// path, in the body.
 pub(crate) async fn create(
     machinery: &Machinery,
     request: &Request,

@@ -55,8 +55,8 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<R
     answer::write_response(machinery, request, written, warnings).await
 }
 
-/// Writes a new state, and retries until the decision is based on the stored state. If the new state names its
-/// revision, there is only one attempt, and a conflict is returned to the client.
+/// Writes the new state, and retries if the stored object changes meanwhile. If the client specified a resourceVersion,
+/// it gets a conflict instead.
 pub(crate) async fn write(
     machinery: &Machinery,
     request: &Request,

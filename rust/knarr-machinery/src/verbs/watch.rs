@@ -36,8 +36,8 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     if !machinery.store.standing().serves {
         return Err(machinery.store_status(&StoreError::NoLeader));
     }
-    // Without a revision (or with 0), a watch starts with the existing objects. sendInitialEvents requests or declines
-    // that.
+    // Send the existing objects if sendInitialEvents asks for them. That is the default when the resourceVersion is
+    // unset or 0.
     let with_initial = options.send_initial_events.unwrap_or(from == 0);
     let (from, initial) = if with_initial {
         let listed = list_initial_objects(machinery, request, &selection).await?;

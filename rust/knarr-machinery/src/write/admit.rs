@@ -18,7 +18,7 @@ use crate::status::{Cause, Status};
 use crate::write::commit::{Found, ReadSet, invalid_object_status};
 use crate::write::meta;
 
-/// The responses of hooks for a request. If a write is retried, hooks are called only for what has changed.
+/// Caches a request's hook results, so that a retry calls a hook again only if its input has changed.
 #[derive(Default)]
 pub(crate) struct HookCache(Vec<(HookCall, HookResult)>);
 
@@ -39,8 +39,8 @@ impl Machinery {
         request.kind.compiled.admit(&admission, value, &found).map_err(denial_status)
     }
 
-    /// Asks the admission plugins about a request for an object that is not stored, such as a token of a
-    /// ServiceAccount. (group, plural), subresource, namespace and name identify that object.
+    /// Runs the admission plugins on an object that is never stored, such as a TokenRequest. The tuple identifies the
+    /// parent object and its subresource.
     pub fn admit_unstored(
         &self,
         user: &User,

@@ -1,4 +1,4 @@
-//! The end of every write: one transaction, which checks that everything the write was decided on is unchanged.
+//! Commits a write in one transaction, which fails if anything that the write depends on has changed.
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -35,7 +35,7 @@ pub(crate) struct ReadSet {
     pub term: Option<Term>,
     /// Decides how much of the store's quota the write may use.
     pub writer: Writer,
-    /// What admission has read so far. Each pass gets the same data, and nothing is compared twice.
+    /// Caches admission's reads, so that every pass sees the same data and each key is compared once.
     pub found: Vec<(Read, Found)>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum CommitOutcome {
     Done(Revision),
     /// The object has changed; this is its current state.
     Changed(Option<Arc<Record>>),
-    /// The object is unchanged, but something else that the decision had read has changed.
+    /// The object is unchanged, but something else in the read set has changed.
     Stale,
     /// The store accepts no value of this size. Nothing was written.
     TooLarge,
@@ -187,7 +187,7 @@ impl Machinery {
                     let value = versions::to_stored(&entry.compiled, value, &stored.compiled);
                     stored::from_value(&version(stored), &value, &stored.selectable_fields(&value))
                 }
-                // This kind is another form of a kind that is not served, so its objects are stored unchanged.
+                // The storage version is not served, so store the object without converting it.
                 None => stored::from_value(&version(entry), value, &[]),
             },
         }))
@@ -214,7 +214,7 @@ pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, r
     }
 }
 
-/// Whether this update completes a deletion: the object is marked as deleted, and nothing keeps it any more.
+/// Whether this update completes a deletion: the object is terminating, and no finalizer or grace period remains.
 pub(crate) fn completes_deletion(entry: &KindEntry, new: &Value, old: &Value) -> bool {
     let free = !meta::has_finalizers(new) && meta::is_deleting(old) && meta::grace_period(old).unwrap_or(0) == 0;
     free && !entry.compiled.behavior().is_some_and(|behavior| behavior.is_held(new))

@@ -14,7 +14,7 @@ use crate::write::body::{self, WriteOptions};
 /// The errors about duplicate fields in a patch.
 type DuplicateErrors = Vec<String>;
 
-/// A patch, which is parsed once. It may be applied to several states of the object, until one succeeds.
+/// A parsed patch. It is reapplied to the current object when a write is retried.
 pub(crate) enum Patch {
     Json(Value, DuplicateErrors),
     Merge(Value, DuplicateErrors),
@@ -109,7 +109,7 @@ impl Patch {
         matches!(self, Patch::Apply(..))
     }
 
-    /// Applies the patch to `old`. The result is decoded and has defaults; its owners are not updated yet.
+    /// Applies the patch to `old`, then decodes and defaults the result. Does not update managedFields.
     pub fn patch_and_decode(
         &self,
         machinery: &Machinery,
@@ -202,7 +202,7 @@ impl Patch {
         }
     }
 
-    /// The result of server-side apply on `live` (Null: it does not exist yet), decoded, with defaults and owners.
+    /// Runs server-side apply on `live` (Null for a new object), then decodes and defaults the result.
     pub async fn apply_and_decode(
         &self,
         machinery: &Machinery,

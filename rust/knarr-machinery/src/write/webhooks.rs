@@ -90,7 +90,7 @@ impl Reinvocation {
     }
 }
 
-/// The result of a webhook that lets a request go on.
+/// The outcome of a webhook call that does not reject the request.
 enum WebhookOutcome {
     /// The webhook's response, and the version in which it received the object.
     Admitted(WebhookResponse, MatchedVersion),

@@ -144,7 +144,7 @@ impl HollowNodes {
     }
 }
 
-/// Requests from one template at a given rate.
+/// Sends requests built from one template at a fixed rate.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Volley(knarr_hollow::RequestRun);
 
@@ -243,7 +243,7 @@ impl HeldWatches {
     }
 }
 
-/// The state of objects, from one list and its watch.
+/// Tracks the state of a kind's objects through a list and a watch.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Track(knarr_hollow::Tracker);
 

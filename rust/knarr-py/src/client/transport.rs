@@ -419,7 +419,7 @@ struct Notifier {
     queue: Arc<Queue>,
     callback: Arc<Py<PyAny>>,
     pending: Arc<AtomicBool>,
-    /// The time of the last or next notification.
+    /// When the latest change notification was sent, or is scheduled to be.
     last: Mutex<Option<Instant>>,
 }
 
@@ -483,8 +483,8 @@ pub(crate) struct Chunks {
 
 #[pymethods]
 impl Chunks {
-    /// The next bytes or, with `lines`, the objects in the complete lines; None at the end. timeout: after this many
-    /// seconds without data, the result is empty.
+    /// Return the next bytes, or the next JSON objects in line mode; None at the end. The result is empty if nothing
+    /// arrives within `timeout` seconds.
     #[pyo3(signature = (on, timeout = None))]
     fn next(&self, py: Python<'_>, on: Waiter<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
         let (state, lines) = (self.state.clone(), self.lines);

@@ -126,7 +126,7 @@ impl View {
         add_subscription(&mut view, &fields, mapping)
     }
 
-    /// Maps changes to the keys of the objects in another view whose selector, at `path`, matches. See
+    /// Subscribe to changes, mapping each to the objects in `other` whose selector at `path` matches it. See
     /// `knarr_view::Mapping::Selected`.
     #[pyo3(signature = (other, path, fields, *, plain, orphans))]
     fn select(
@@ -190,7 +190,7 @@ pub(crate) struct Counts {
 
 #[pymethods]
 impl Counts {
-    /// The objects of a controller, as groups; selector: only those whose labels match a LabelSelector.
+    /// Return the counted groups of a controller's objects, optionally filtered by labels and namespace.
     #[pyo3(signature = (uid, selector, namespace = None))]
     fn of<'py>(
         &self,
@@ -332,7 +332,7 @@ impl Lens {
         Ok(values)
     }
 
-    /// The rows that match a LabelSelector; None matches nothing. namespace None: all namespaces.
+    /// Return the rows that match a LabelSelector, in `namespace` if given. A selector of None matches nothing.
     #[pyo3(signature = (selector, namespace = None))]
     fn selected<'py>(
         &self,

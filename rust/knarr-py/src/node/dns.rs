@@ -33,7 +33,7 @@ impl Dns {
         block_on(py, async { self.0.listen(at).await })?.map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
     }
 
-    /// set_upstreams([(address, port)], {domain: [(address, port)]}): the servers for other names, in this order.
+    /// Set the upstream servers, as (address, port) in order of preference. `stub_domains` overrides them by domain.
     #[pyo3(signature = (upstreams, stub_domains = None))]
     fn set_upstreams(&self, upstreams: Servers, stub_domains: Option<BTreeMap<String, Servers>>) -> PyResult<()> {
         let servers =
@@ -46,14 +46,14 @@ impl Dns {
         Ok(())
     }
 
-    /// set_clients({address: namespace}): all pods of this node.
+    /// Set the namespace of each pod on this node, by the pod's address.
     fn set_clients(&self, namespaces: BTreeMap<String, String>) -> PyResult<()> {
         let pods = namespaces.into_iter().map(|(address, namespace)| Ok((parse_address(&address)?, namespace)));
         self.0.set_clients(pods.collect::<PyResult<_>>()?);
         Ok(())
     }
 
-    /// A Service with its own addresses. ports: [(name, protocol, number)], protocol in lower case.
+    /// Add or replace a Service with cluster IPs. Each port is (name, lower-case protocol, number).
     #[pyo3(signature = (namespace, name, addresses, ports, endpoints = None))]
     fn put_cluster(
         &self,
@@ -70,14 +70,14 @@ impl Dns {
         Ok(())
     }
 
-    /// A headless Service. endpoints: [(address, hostname, ports)].
+    /// Add or replace a headless Service. Each endpoint is (address, hostname, ports).
     fn put_headless(&self, namespace: &str, name: &str, endpoints: Endpoints) -> PyResult<()> {
         let service = Service::Headless { endpoints: parse_endpoints(endpoints)? };
         self.0.update(|index| index.put(namespace, name, service));
         Ok(())
     }
 
-    /// A Service that is an alias for another name.
+    /// Add or replace an ExternalName Service.
     fn put_external(&self, namespace: &str, name: &str, target: String) {
         self.0.update(|index| index.put(namespace, name, Service::External { name: target }));
     }

@@ -77,7 +77,7 @@ impl Forwarder {
     }
 }
 
-/// Ask masters for /readyz, all at once. None for each that does not respond in time.
+/// Probe the masters' /readyz concurrently. A master that does not respond in time yields None.
 #[pyfunction]
 pub(crate) fn ask_masters(
     py: Python<'_>,

@@ -57,7 +57,7 @@ pub(crate) fn otlp_rejected_lines(response: &[u8]) -> u64 {
     export::rejected_lines(response)
 }
 
-/// Time, source, number and record.
+/// A log line for Python: (time, source, number, record).
 type Row<'py> = (i64, u64, u64, Bound<'py, PyBytes>);
 
 #[pyclass(frozen, module = "knarr._core")]

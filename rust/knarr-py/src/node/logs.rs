@@ -124,7 +124,7 @@ impl LogStore {
         Ok(py.detach(|| self.0.close())?)
     }
 
-    /// Follow the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
+    /// Tail the file at `path`, which need not exist yet. A repeated call updates the source of later lines.
     fn track(&self, py: Python<'_>, path: PathBuf, source: PySource, running: bool) -> PyResult<()> {
         let PySource { namespace, pod, uid, container, attempt, image, owners, labels, component } = source;
         let format = if component.is_empty() { Format::Container } else { Format::Plain };
@@ -152,7 +152,7 @@ impl LogStore {
         Ok(py.detach(|| self.0.set_max_bytes(max_bytes))?)
     }
 
-    /// bytes, segments, lines, dropped (lines by reason) and problem (the collector's last error, or "").
+    /// Return a dict with bytes, segments, lines, dropped (lines by reason) and problem (the last error, or "").
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let stats = py.detach(|| self.0.stats());
         let dropped: BTreeMap<_, _> = stats.dropped.iter().map(|(why, lines)| (format!("{why:?}"), *lines)).collect();

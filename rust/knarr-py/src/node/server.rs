@@ -23,7 +23,7 @@ use crate::server::routes::PyColdRequest;
 
 type ReplySender = oneshot::Sender<Result<NodeReply, String>>;
 
-/// One request. Read `request`, then respond once, with respond, begin (and write, end) or proxy, from any thread.
+/// A pending request. Answer it once, from any thread, with `respond`, `begin` or `proxy`.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct NodeCall {
     request: Py<PyColdRequest>,
@@ -58,7 +58,7 @@ impl NodeCall {
         self.send_reply(NodeReply::Response(ColdReply { code, content_type, body: body.into(), headers }))
     }
 
-    /// Start a response in pieces, with `write` and then `end`.
+    /// Start a streamed response. Continue it with `write`, and finish it with `end`.
     fn begin(&self, code: u16, content_type: String) -> PyResult<()> {
         let (writer, body) = stream_pair();
         let body = ColdBody::Stream(body);

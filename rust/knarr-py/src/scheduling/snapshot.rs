@@ -176,7 +176,7 @@ impl Snapshot {
     }
 }
 
-/// Converts the objects, and reads them without the GIL. Errors: a pod that an API server would refuse.
+/// Decodes the objects in chunks and passes them to `read`, without the GIL. Fails on an invalid object.
 fn read_in_chunks(
     py: Python<'_>,
     kinds: &[CompiledKind],
@@ -200,7 +200,7 @@ fn read_in_chunks(
     take(values)
 }
 
-/// The object as an API server would store it, if it is of one of these kinds. Objects without a kind are pods.
+/// Decodes and defaults an object of one of `kinds`; others get only a namespace. The kind defaults to Pod.
 fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
     let object = default_namespace(object);
     let name = Some(object.str_at(&["kind"])).filter(|name| !name.is_empty()).unwrap_or("Pod");

@@ -12,7 +12,7 @@ use crate::errors::value_error;
 use crate::runtime::block_on;
 use crate::server::gateway::Gateway;
 
-/// kube-aggregator has the same timeout for discovery.
+/// The timeout for fetching a document, the same as kube-aggregator's for discovery.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Aggregator(gateway): the part of a Gateway that proxies to the servers of APIServices.

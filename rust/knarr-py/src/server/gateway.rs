@@ -212,7 +212,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Raises ValueError, as `FIELD: reason`, if `set_authentication` would.
+    /// Validate an AuthenticationConfiguration without applying it. Raises ValueError as `FIELD: reason`.
     #[staticmethod]
     fn check_authentication(configuration: &[u8]) -> PyResult<()> {
         Configuration::parse(configuration).map(drop).map_err(value_error)
@@ -245,7 +245,7 @@ impl Gateway {
         self.wait_unless_stopped(py, known, Box::pin(async { self.core.wait_for_term(Term(known), wait).await.0 }))
     }
 
-    /// Whether controllers follow the leadership of this server.
+    /// Whether a controller manager is polling this server's leadership.
     fn has_controllers(&self) -> bool {
         self.core.has_controllers()
     }

@@ -244,7 +244,7 @@ fn field_errors_to_python(py: Python<'_>, errors: &[FieldError]) -> PyResult<Vec
 
 #[pymethods]
 impl PyMachinery {
-    /// Machinery(store, types): types are the bytes of the committed table. Raises ValueError if it is damaged.
+    /// Create the machinery for a store. `types` is the serialized type table; raises ValueError if it is corrupt.
     #[new]
     fn new(store: &Store, types: &[u8]) -> PyResult<Self> {
         let types = Arc::new(TypeTable::load(types).map_err(value_error)?);
@@ -267,8 +267,8 @@ impl PyMachinery {
         Ok(Self { machinery, hooks, library: knarr_kinds::library(), audit: OnceLock::new() })
     }
 
-    /// Adds kinds in one step: for each one the result of `Kind.encode`, and its hooks by step. Raises ValueError if
-    /// one of them is invalid; then none is added.
+    /// Adds kinds atomically. Each is a pair of its `Kind.encode` output and its hooks by step. Raises ValueError, and
+    /// adds nothing, if any kind is invalid.
     fn add_kinds(&self, py: Python<'_>, kinds: Vec<(Bound<'_, PyBytes>, Bound<'_, PyDict>)>) -> PyResult<()> {
         // Release the GIL, because compiling hundreds of validation rules takes 50 ms.
         let docs: Vec<Vec<u8>> = kinds.iter().map(|(doc, _)| doc.as_bytes().to_vec()).collect();

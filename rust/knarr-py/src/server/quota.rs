@@ -31,7 +31,7 @@ impl Quota {
         Self { store, machinery: machinery.shared() }
     }
 
-    /// Uses this quota from now on, in this process.
+    /// Sets the quota for this process.
     fn set(&self, py: Python<'_>, bytes: usize) {
         py.detach(|| {
             self.machinery.set_quota(bytes);
@@ -39,7 +39,7 @@ impl Quota {
         });
     }
 
-    /// In bytes: quota_bytes, used_bytes, event_bytes, event_bytes_max.
+    /// Returns a dict with quota_bytes, used_bytes, event_bytes and event_bytes_max.
     fn usage(&self, py: Python<'_>) -> BTreeMap<&'static str, usize> {
         let usage = py.detach(|| self.machinery.quota_usage());
         BTreeMap::from([

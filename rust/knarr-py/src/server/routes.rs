@@ -1,5 +1,5 @@
-//! Calls the Python handlers of cold routes. A request waits for its user's share of the threads before it becomes a
-//! job, so one that times out or loses its client meanwhile never runs.
+//! Calls the Python handlers of cold routes. A request is queued only once its user has a free thread, so it never runs
+//! if it times out or is cancelled before that.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -82,8 +82,8 @@ struct Job {
     share: Option<Reservation>,
 }
 
-/// The threads that call handlers. There is one at first, and another one is added when a request finds all of them
-/// busy, because a handler may wait for a response from its own server.
+/// The threads that call handlers. The pool starts with one thread and grows when all are busy, because a handler may
+/// wait for a response from its own server.
 pub(crate) struct HandlerPool {
     shares: ThreadShares,
     jobs: SyncSender<Job>,

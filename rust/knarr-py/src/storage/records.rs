@@ -19,7 +19,7 @@ const SPACE: KeySpace = KeySpace::Cluster;
 /// The interval in which a waiting watcher checks for signals to the interpreter.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Wakes watchers. They read the changes from the store's history, so a slow one blocks nothing.
+/// Wakes watchers on each change. They read from the store's history, so a slow watcher never blocks a write.
 #[derive(Default)]
 struct ChangeSignal {
     revision: Mutex<Revision>,
@@ -116,9 +116,8 @@ impl Records {
         Ok((page.records.iter().map(row).collect(), revision.0))
     }
 
-    /// The changes after revision `after`, in order, of keys from `start` to `end`, and the last checked revision.
-    /// Waits up to `seconds` for the first one, then returns none. Raises KeyError if some of them are no longer
-    /// available.
+    /// Returns the changes after revision `after` to keys in `start..end`, and the last revision checked. The list is
+    /// empty if nothing changes within `seconds`. Raises KeyError if the history has been compacted.
     fn changes<'py>(
         &self,
         py: Python<'py>,

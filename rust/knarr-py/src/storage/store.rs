@@ -372,7 +372,7 @@ fn format_cluster_id(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
 
-/// Sets `unusable` on the exception if data is damaged or lost, because that needs another remedy than a full disk.
+/// Converts the error to an OSError. Its `unusable` attribute tells damaged or lost data from, say, a full disk.
 fn open_error(error: knarr_io::OpenError) -> PyErr {
     use knarr_replica::OpenError::{Log, Malformed};
     let unusable = match &error {

@@ -23,7 +23,7 @@ create_exception!(
 );
 create_exception!(knarr._core, QuantityError, CodecError, "Not a quantity; apimachinery's words.");
 
-/// Longer inputs are parsed without the GIL; for shorter ones, switching costs more than it saves.
+/// The input size from which parsing releases the GIL. Below it, releasing costs more than it saves.
 const DETACH_BYTES_MIN: usize = 4096;
 
 fn codec_error(error: Error) -> PyErr {

@@ -62,8 +62,7 @@ pub(crate) fn qos_class(spec: &Bound<'_, PyAny>) -> PyResult<&'static str> {
     Ok(knarr_pod::qos::class(&from_python(spec)?))
 }
 
-/// Whether a LabelSelector matches these labels; None matches nothing, and neither does an invalid one, which no server
-/// stores.
+/// Whether a LabelSelector matches these labels. A selector that is None or invalid matches nothing.
 #[pyfunction]
 pub(crate) fn selects(selector: &Bound<'_, PyAny>, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
     let labels = from_python(labels)?;

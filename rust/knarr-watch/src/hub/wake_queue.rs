@@ -79,7 +79,7 @@ impl WakeQueue {
         drop(queue);
         batch.into_iter().for_each(PendingWake::wake);
         if more {
-            // The executor runs this task again after those that are ready now.
+            // Yield, so that other ready tasks run before the next batch.
             cx.waker().wake_by_ref();
         }
         Poll::Pending

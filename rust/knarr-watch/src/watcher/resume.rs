@@ -29,7 +29,7 @@ impl Watcher {
         let mut reached = self.last;
         loop {
             let mut state = resource.state.lock();
-            // Events of `last` itself are checked again if some of that revision may be missing.
+            // Start one revision earlier if `last` may have been delivered only in part.
             let sent = if history.is_none() { self.last_count } else { 0 };
             let from = if sent > 0 { Revision(self.last.0.saturating_sub(1)) } else { reached };
             let (start, end, floor) = (state.ring.position_after(from), state.ring.end_position(), state.ring.floor());
@@ -68,7 +68,7 @@ impl Watcher {
                 return Err(floor);
             }
             let (entries, newest) = self.read_history(&selection, (!narrow).then_some(floor))?;
-            // The ring may have dropped events while we read; then read again, from a later position.
+            // Loop again, because the ring may have evicted more events during the read.
             history = Some(entries);
             reached = newest;
         }

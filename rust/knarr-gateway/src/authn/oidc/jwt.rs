@@ -11,10 +11,10 @@ const TOKEN_BYTES_MAX: usize = 64 << 10;
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
 /// The largest accepted timestamp. Slightly larger ones overflow in Go and count as past.
 const SECONDS_MAX: f64 = 9e18;
-/// Kubernetes reads these claims in any letter case, so another spelling could replace the one that is checked here.
+/// Claims that must not recur in another letter case with a different value. Kubernetes ignores their case.
 const CHECKED_CLAIMS: [&str; 6] = ["iss", "sub", "aud", "exp", "iat", "nbf"];
 
-/// A token that has the right form. Nothing in it is verified.
+/// A parsed token that has not been verified.
 pub struct Jwt<'a> {
     header: Value,
     pub claims: Value,

@@ -30,7 +30,7 @@ const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for new keys.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Requests that wait for one provider. Further ones are rejected at once.
+/// Maximum number of requests that wait for one provider's keys. Further requests are rejected.
 const WAITING_MAX: usize = 1024;
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 const REDIRECTS_MAX: usize = 10;

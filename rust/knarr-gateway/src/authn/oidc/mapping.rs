@@ -21,7 +21,7 @@ struct Cel {
     expression: Expression,
 }
 
-/// Where a part of the user comes from.
+/// The source of a user attribute, such as the name or the groups.
 enum AttributeSource {
     Nothing,
     Claim { name: String, prefix: String },
@@ -59,7 +59,7 @@ impl Cel {
         Ok(Self { source: source.to_owned(), expression })
     }
 
-    /// The rules of a list that have an expression.
+    /// Compiles the rules in `entry[list]`, skipping those without an expression.
     fn compile_rules(entry: &Value, list: &str, variable: fn() -> Variable) -> Result<Vec<(Self, String)>, String> {
         let mut rules = Vec::new();
         for (index, rule) in items(entry, &[list]).iter().enumerate() {
@@ -177,7 +177,7 @@ impl AttributeSource {
 }
 
 impl Mapping {
-    /// Errors: `FIELD: reason`, with the field's path in `entry`.
+    /// Compiles one `jwt` entry of the configuration. Errors have the form `FIELD: reason`.
     pub fn compile(entry: &Value) -> Result<Self, String> {
         let mut extra = Vec::new();
         for (index, one) in items(entry, &["claimMappings", "extra"]).iter().enumerate() {

@@ -28,7 +28,7 @@ use mapping::Mapping;
 
 /// How long the user of a token is remembered, as in Kubernetes; never beyond the token's expiry.
 const CACHE_SECONDS: i64 = 10;
-/// Number of remembered tokens.
+/// Maximum number of cached tokens.
 const CACHE_MAX: usize = 4096;
 
 /// A compiled AuthenticationConfiguration. The caller validates everything that needs no CEL compiler.
@@ -48,7 +48,7 @@ fn items<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
 }
 
 impl Configuration {
-    /// Errors: `FIELD: reason`.
+    /// Parses and compiles a configuration in JSON. Errors have the form `FIELD: reason`.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let file = json::from_slice(text).map_err(|error| error.to_string())?;
         let mut issuers = Vec::new();
@@ -92,7 +92,7 @@ struct Settings {
     cache: RwLock<Cache>,
 }
 
-/// The providers whose tokens a server accepts. There are none until [`Login::configure`].
+/// Authenticates OIDC tokens. It accepts none until it is configured.
 pub struct Login {
     /// The API server's own audiences.
     audiences: Vec<String>,
@@ -179,7 +179,7 @@ impl Login {
 }
 
 impl Provider {
-    /// The user, and when the token expires.
+    /// Verifies a token, and returns its user and expiry time.
     async fn verify_token(&self, jwt: &Jwt<'_>, algorithms: &[String], now: i64) -> Result<(Arc<User>, i64), String> {
         let unverified = |why| format!("verify token: {why}");
         let expires = jwt.check(&self.audiences, algorithms, now).map_err(unverified)?;
