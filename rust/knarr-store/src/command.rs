@@ -18,25 +18,16 @@ const VERSION: u8 = 1;
 /// One change of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
+    /// Executes a transaction.
     Txn(Txn),
     /// Drops history up to and including a revision. Ignored if that is already done; limited to the current revision.
-    Compact {
-        space: KeySpace,
-        revision: Revision,
-    },
+    Compact { space: KeySpace, revision: Revision },
     /// Creates a lease of `seconds`. Keys of all spaces can be attached to it.
-    LeaseGrant {
-        lease: u64,
-        seconds: i64,
-    },
+    LeaseGrant { lease: u64, seconds: i64 },
     /// Ends a lease: its keys are deleted, with one revision per space.
-    LeaseRevoke {
-        lease: u64,
-    },
+    LeaseRevoke { lease: u64 },
     /// From now on the log may contain entries that require this feature level. It never decreases.
-    Level {
-        level: u32,
-    },
+    Level { level: u32 },
 }
 
 /// Identifies a proposal by its proposer and number. It is applied once, however often it is repeated.

@@ -73,54 +73,25 @@ pub enum Cmp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// Compares the revision of the last change.
-    ModRevision {
-        key: Bytes,
-        op: Cmp,
-        revision: Revision,
-    },
+    ModRevision { key: Bytes, op: Cmp, revision: Revision },
     /// Compares the revision of the creation.
-    CreateRevision {
-        key: Bytes,
-        op: Cmp,
-        revision: Revision,
-    },
+    CreateRevision { key: Bytes, op: Cmp, revision: Revision },
     /// Compares the count of versions since creation.
-    Version {
-        key: Bytes,
-        op: Cmp,
-        version: u64,
-    },
+    Version { key: Bytes, op: Cmp, version: u64 },
     /// Compares the value, byte by byte.
-    Value {
-        key: Bytes,
-        op: Cmp,
-        value: Bytes,
-    },
-    Lease {
-        key: Bytes,
-        op: Cmp,
-        lease: u64,
-    },
+    Value { key: Bytes, op: Cmp, value: Bytes },
+    /// Compares the lease.
+    Lease { key: Bytes, op: Cmp, lease: u64 },
     /// No key from `from` to `to` (exclusive; empty: to the end) was written or deleted after revision `since`. False
     /// if history beyond `since` is compacted, because it is then unknown. Members support it from feature level
     /// [`LEVEL_UNCHANGED`] on.
-    Unchanged {
-        from: Bytes,
-        to: Bytes,
-        since: Revision,
-    },
+    Unchanged { from: Bytes, to: Bytes, since: Revision },
     /// The counter at `key` would be at most `max` after `add`: see [`Op::Add`]. Members support it from
     /// [`LEVEL_COUNTERS`] on.
-    CounterFits {
-        key: Bytes,
-        add: i64,
-        max: i64,
-    },
+    CounterFits { key: Bytes, add: i64, max: i64 },
     /// Fences a transaction to the leader of `term`. If its log entry has another term, nothing happens and the result
     /// is [`StoreError::Superseded`]. So a deposed leader cannot write concurrently with its successor.
-    Term {
-        term: Term,
-    },
+    Term { term: Term },
 }
 
 /// The feature level that added [`Compare::Unchanged`].
@@ -138,29 +109,16 @@ pub const LEVEL_ENCRYPTION: u32 = 5;
 /// exclusive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    Put {
-        key: Bytes,
-        value: Bytes,
-        lease: u64,
-    },
+    /// Writes a key.
+    Put { key: Bytes, value: Bytes, lease: u64 },
     /// Adds to a counter: a key whose value is a decimal number; a missing key counts as 0. Concurrent additions do not
     /// conflict, and with [`Compare::CounterFits`] they never exceed a limit. Members support it from
     /// [`LEVEL_COUNTERS`] on.
-    Add {
-        key: Bytes,
-        add: i64,
-    },
+    Add { key: Bytes, add: i64 },
     /// Deletes the keys of a range.
-    Delete {
-        from: Bytes,
-        to: Option<Bytes>,
-    },
+    Delete { from: Bytes, to: Option<Bytes> },
     /// Reads the keys of a range in their state at this point of the transaction. `limit` 0 means no limit.
-    Range {
-        from: Bytes,
-        to: Option<Bytes>,
-        limit: usize,
-    },
+    Range { from: Bytes, to: Option<Bytes>, limit: usize },
 }
 
 /// A transaction: if all of `compare` is true, it executes `then`, otherwise `otherwise`. It creates one revision if it
