@@ -30,7 +30,7 @@ pub enum Kind {
     Int,
     Double,
     Str,
-    /// Base64 in JSON.
+    /// A byte sequence, which JSON encodes as base64.
     Bytes,
     Duration,
     Date,
@@ -62,7 +62,7 @@ pub struct Field {
 pub struct Property<'a> {
     pub name: &'a str,
     pub decl: Arc<Decl>,
-    /// Required and without a default, so that every object has it.
+    /// Whether every object must contain the property: it is required and has no default.
     pub always: bool,
 }
 
@@ -101,7 +101,7 @@ impl Decl {
             "duration" => Self::new(Kind::Duration, 32, 3),
             "date" => Self::new(Kind::Date, 12, 12),
             "date-time" => Self::new(Kind::DateTime, 32, 21),
-            // A character may have four bytes.
+            // Convert the length limit to bytes, at up to four bytes per character.
             _ => Self::new(Kind::Str, length_max.map(|n| n * 4).or(longest).unwrap_or(REQUEST_BYTES_MAX - 2), 2),
         }
     }
@@ -112,7 +112,7 @@ impl Decl {
     }
 
     pub fn map(values: Arc<Decl>, properties_max: Option<u64>) -> Self {
-        // A key, its quotes, colon and comma have at least six bytes.
+        // Assume six bytes of overhead per entry for the key, quotes, colon and comma.
         let size = properties_max.unwrap_or((REQUEST_BYTES_MAX - 2) / (values.bytes_min + 6));
         Self::new(Kind::Map(values), size, 2)
     }

@@ -56,7 +56,7 @@ fn storage_quantity(spec: &Value, list: &str) -> Option<Quantity> {
     Quantity::parse(spec.path(&["resources", list, "storage"])?.as_str()?).ok()
 }
 
-/// Checks a claim template of a StatefulSet: warns about fractions of a byte. Kubernetes omits `spec` from the path on
+/// Warns about fractional byte values in a StatefulSet's claim template. Kubernetes omits `spec` from the path on
 /// create, and writes it `Spec` on update.
 fn warn_about_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let written = scope.path.field("Spec");

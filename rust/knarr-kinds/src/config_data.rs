@@ -46,7 +46,7 @@ fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
     }
     if total > DATA_MAX {
-        // For a ConfigMap, Kubernetes' error names the whole object (as an empty path), for a Secret its data.
+        // As in Kubernetes, report the error on `data` for a Secret, and on the empty path for a ConfigMap.
         let path = if secret { scope.path.child("data") } else { "[]".into() };
         errors.push(FieldError::too_long(path, DATA_MAX));
     }

@@ -1,4 +1,4 @@
-//! DaemonSet: how its pods are replaced, and the annotation with the generation of its template.
+//! Validates a DaemonSet's rolling update and maintains its template generation annotation.
 
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;

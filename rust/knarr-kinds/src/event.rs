@@ -1,4 +1,4 @@
-//! Events: their namespace, and the stricter rules for new objects in events.k8s.io.
+//! Validates Events of core v1 and of the stricter events.k8s.io, and computes their table cells.
 
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;

@@ -104,7 +104,7 @@ fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<
     let mut fail = |field: &str, shown: Quantity, detail: String| {
         errors.push(FieldError::invalid(place.field(field).key(name).text(), shown.canonical(), detail));
     };
-    // (the smaller value, its name, the larger value, its name, the field for the error, the value to show)
+    // Each entry holds: smaller value, its name, larger value, its name, error field, value shown in the error.
     let pairs = [
         (min, "min value", max, "max value", "min", min),
         (min, "min value", request, "default request value", "defaultRequest", request),

@@ -1,4 +1,4 @@
-//! NetworkPolicy: ranges of ports, and networks with exceptions.
+//! Validates the port ranges and IP blocks of a NetworkPolicy.
 
 use std::net::IpAddr;
 

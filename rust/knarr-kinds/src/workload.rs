@@ -116,7 +116,7 @@ fn validate_selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors
     }
 }
 
-/// Checks a PodTemplateSpec: its labels and annotations; errors omit `metadata`.
+/// Validates the labels and annotations of a pod template. Error paths omit `metadata`.
 fn validate_template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = Scope { value: scope.get("metadata"), ..*scope };
     Meta::Template.run(&metadata, errors);

@@ -108,7 +108,7 @@ impl Term {
     }
 }
 
-/// The restrictions of a pod's spec on its nodes.
+/// The constraints that determine which nodes a pod may run on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Placement {
     /// The only node on which the pod may run; empty allows any node.
@@ -140,7 +140,7 @@ impl Placement {
             && self.required.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(name, labels)))
     }
 
-    /// Whether the pod names this node or none.
+    /// Whether the pod's `nodeName` is empty or equals `node`.
     pub fn allows_node_name(&self, node: &str) -> bool {
         self.node_name.is_empty() || self.node_name == node
     }

@@ -7,7 +7,7 @@ use knarr_value::{Quantity, Str, Value};
 use crate::list;
 use crate::resources::{Quantities, amounts};
 
-/// Guaranteed: every container has cpu and memory limits, with equal requests. BestEffort: none has any. Otherwise
+/// Returns Guaranteed if all cpu and memory limits are set and equal the requests, BestEffort if nothing is set, else
 /// Burstable. A missing request equals the limit. Pod-level resources, if set, decide alone. Source: component-helpers'
 /// `ComputePodQOS`.
 pub fn class(spec: &Value) -> &'static str {

@@ -38,7 +38,7 @@ pub struct AdmissionRequest<'a> {
     pub subresource: &'a str,
     /// Empty for cluster-scoped objects.
     pub namespace: &'a str,
-    /// As in the URL; empty on create.
+    /// The object's name from the URL. Empty on create.
     pub name: &'a str,
     pub user: &'a User,
     /// The stored object on update and delete.
@@ -63,12 +63,12 @@ impl Read {
     }
 }
 
-/// A refusal, with all data for a Status.
+/// A plugin's rejection of a request, with the fields of the Status response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Denial {
     pub code: u16,
-    /// `Forbidden`, `NotFound` ...
+    /// The Status reason, such as `Forbidden` or `NotFound`.
     pub reason: &'static str,
     pub message: String,
     /// Cause type, message and field.

@@ -45,7 +45,7 @@ pub enum Refusal {
     Precondition(String),
     /// A 500 with this text, as in Kubernetes.
     Internal(String),
-    /// Like [`Refusal::Internal`], with the prefix "Internal error occurred".
+    /// An internal error (500) whose message gets the prefix "Internal error occurred".
     Failed(String),
 }
 
@@ -81,7 +81,7 @@ pub trait Behavior: Send + Sync {
         Ok(Claims::default())
     }
 
-    /// The values that a deleted object releases.
+    /// Returns the allocation keys to release when the object is deleted.
     fn release(&self, _cluster: &dyn Cluster, _object: &Value) -> Claims {
         Claims::default()
     }

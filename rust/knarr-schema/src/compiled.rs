@@ -218,7 +218,7 @@ impl CompiledKind {
         })
     }
 
-    /// `v1` or `apps/v1`.
+    /// Returns the apiVersion, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> Str {
         if self.group.is_empty() { self.version.clone() } else { Str::from(format!("{}/{}", self.group, self.version)) }
     }
@@ -332,7 +332,7 @@ impl CompiledKind {
         self.plugins().try_for_each(|plugin| plugin.mutate(request, value, reads))
     }
 
-    /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit`].
+    /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit_mutating`].
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
     pub fn admit_validating(
         &self,

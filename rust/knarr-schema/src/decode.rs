@@ -83,7 +83,7 @@ pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
 struct Location<'a> {
     parent: Option<&'a Location<'a>>,
     step: Step<'a>,
-    /// The struct with this field (kept through lists and maps, like Go's error context).
+    /// The name of the enclosing struct, for error messages. List items and map values inherit it.
     owner: &'a str,
 }
 

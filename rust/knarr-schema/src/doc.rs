@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KindDoc {
-    /// Empty for the core group.
+    /// The API group. Empty for the core group.
     #[serde(default)]
     pub group: String,
     pub version: String,
@@ -89,13 +89,13 @@ pub struct KindDoc {
     pub creates: Option<CreatesDoc>,
     #[serde(default)]
     pub dependents: DependentsPolicy,
-    /// The warning for a client whose delete does not say what happens to dependents.
+    /// The warning to return if a delete request has no propagation policy.
     #[serde(default)]
     pub delete_warning: String,
     /// The kind is create-only and handled by a Python route. Nothing is stored.
     #[serde(default)]
     pub virtual_kind: bool,
-    /// Set if the kind has a schema instead of a type.
+    /// The schema of a custom kind. None for built-in kinds.
     pub custom: Option<CustomDoc>,
     /// The object that defines this kind. Once it is being deleted, no more objects are created.
     pub defined_by: Option<DefinedBy>,

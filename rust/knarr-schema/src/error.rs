@@ -78,7 +78,7 @@ impl Reason {
 /// A validation error in one field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldError {
-    /// In Kubernetes' format: `spec.containers[0].ports[1].name`, `data[key]`.
+    /// The field path, such as `spec.containers[0].ports[1].name` or `data[key]`.
     pub path: String,
     pub reason: Reason,
     /// The refused value; `None` is not shown.

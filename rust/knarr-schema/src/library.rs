@@ -123,7 +123,7 @@ impl Library {
         library
     }
 
-    /// The check for a node `{"rule": "native", "name": ..., "with": {...}}`.
+    /// Builds the native rule `name` with the given arguments.
     pub(crate) fn rule(&self, at: &str, name: &str, given: Option<Json>) -> Result<Box<Check>, CompileError> {
         match (find_native(at, &self.rules, "rule", name)?, given) {
             (Rule::Plain(run), None) => Ok(Box::new(run)),

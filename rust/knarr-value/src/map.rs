@@ -203,7 +203,7 @@ impl Map {
         *self = Map::new();
     }
 
-    /// Sets a key. A new one is inserted at `index` (at most the end); an existing one keeps its place, and its
+    /// Inserts a new key at `index`, clamped to the length. An existing key keeps its position, and its
     /// previous value is returned.
     pub fn insert_at(&mut self, index: usize, key: impl Into<Str>, value: impl Into<Value>) -> Option<Value> {
         let (key, value) = (key.into(), value.into());

@@ -55,7 +55,7 @@ pub fn decode_with(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: Unknown
     read::decode_message(types, id, bytes, unknown)
 }
 
-/// `runtime.Unknown`, borrowed: the contents of an envelope.
+/// The contents of an envelope: a borrowed form of Kubernetes' `runtime.Unknown`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unknown<'a> {
     pub api_version: &'a str,

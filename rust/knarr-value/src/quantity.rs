@@ -17,11 +17,11 @@ const NANOS_MAX: i128 = 10i128.pow(37);
 /// The suffixes with which a quantity is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
-    /// `1Ki`, `1Mi`...
+    /// Powers of 1024, such as `1Ki` or `1Mi`.
     BinarySi,
-    /// `1m`, `1`, `1k`, `1M`...
+    /// Powers of 1000, such as `1m`, `1`, `1k` or `1M`.
     DecimalSi,
-    /// `1e3`, `1E-3`.
+    /// Scientific notation, such as `1e3` or `1E-3`.
     DecimalExponent,
 }
 
@@ -33,7 +33,7 @@ pub struct Quantity {
 }
 
 fn format_error() -> Error {
-    // apimachinery's ErrFormatWrong.
+    // The message matches apimachinery's ErrFormatWrong.
     Error::Quantity(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'".to_owned(),
     )
@@ -63,7 +63,7 @@ fn split_parts(text: &str) -> Result<QuantityParts<'_>> {
     };
     let rest = rest.trim_start_matches('0');
     if rest.is_empty() {
-        // As in Kubernetes, only zeros or a lone sign parse as "0".
+        // As in Kubernetes, treat a run of zeros or a lone sign as "0".
         return Ok(QuantityParts { positive, num: "0", denom: "", suffix: "" });
     }
     let (num, rest) = split_while(rest, |b| b.is_ascii_digit());

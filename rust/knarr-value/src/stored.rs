@@ -70,7 +70,7 @@ pub fn uid_bytes(text: &str) -> [u8; 16] {
         (n == 16).then_some(out)
     }
     parse_uuid(text.as_bytes()).unwrap_or_else(|| {
-        // FNV-1a, 128 bits. It is stable, and it does not need to resist attacks: an owner's uid is chosen by a user
+        // Hash with 128-bit FNV-1a, which is stable. Collisions gain an attacker nothing: the uid comes from a user
         // who may write the object anyway.
         let hash = text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58du128, |h, b| {
             (h ^ u128::from(b)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)

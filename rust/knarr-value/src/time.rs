@@ -44,14 +44,14 @@ impl Timestamp {
         (-62_167_219_200..=253_402_300_799).contains(&self.seconds)
     }
 
-    /// `2024-01-02T03:04:05Z`, the format of `metav1.Time`, which drops the fraction.
+    /// Formats the time in whole seconds, like `metav1.Time`: `2024-01-02T03:04:05Z`.
     pub fn rfc3339(&self) -> Str {
         let (year, month, day) = civil_from_days(self.seconds.div_euclid(86_400));
         let s = self.seconds.rem_euclid(86_400);
         compact_str::format_compact!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", s / 3600, s / 60 % 60, s % 60)
     }
 
-    /// `2024-01-02T03:04:05.000006Z`, the format of `metav1.MicroTime`.
+    /// Formats the time with microseconds, like `metav1.MicroTime`: `2024-01-02T03:04:05.000006Z`.
     pub fn rfc3339_micros(&self) -> Str {
         let mut text = self.rfc3339();
         text.pop();

@@ -33,19 +33,19 @@ pub enum Shape {
     Int64,
     Bool,
     Double,
-    /// Base64 in JSON.
+    /// A byte sequence, which JSON encodes as base64.
     Bytes,
     /// `metav1.Time`: RFC 3339 with whole seconds in JSON, null when zero.
     Time,
     /// `metav1.MicroTime`: RFC 3339 with microseconds.
     MicroTime,
-    /// `resource.Quantity`: a string, or a number when read.
+    /// A `resource.Quantity`. It is written as a string, but a number is accepted as input.
     Quantity,
     /// `intstr.IntOrString`.
     IntOrString,
-    /// `metav1.FieldsV1`: an object; JSON text on the wire.
+    /// A `metav1.FieldsV1` object, which protobuf carries as JSON text.
     Fields,
-    /// `runtime.RawExtension`: any object; its text on the wire.
+    /// A `runtime.RawExtension`: an arbitrary object, which protobuf carries as serialized bytes.
     Raw,
     /// Any JSON value: `apiextensions.JSON`.
     Any,
@@ -105,12 +105,12 @@ pub struct Field {
     /// Whether this is a list with a named Go type (`Verbs`), which protobuf wraps in a message with `items`.
     pub wrapped: bool,
     pub list: ListType,
-    /// `+listMapKey`, in the given order.
+    /// The fields that identify a list item (`+listMapKey`), in declaration order.
     pub keys: Vec<Str>,
     pub patch: PatchStrategy,
-    /// `patchMergeKey`.
+    /// The field by which a strategic merge patch matches list items (`patchMergeKey`).
     pub merge_key: Option<Str>,
-    /// `+mapType=atomic`, `+structType=atomic`, on the field or on its type.
+    /// Whether the field or its type is marked `+mapType=atomic` or `+structType=atomic`.
     pub map_atomic: bool,
     /// `+default`: the value assumed for a missing list map key, such as TCP for `protocol`.
     pub default: Option<Value>,
@@ -152,7 +152,7 @@ pub enum WireItem {
 pub struct Type {
     /// The OpenAPI name, such as `io.k8s.api.core.v1.Pod`.
     pub name: Str,
-    /// In the order of the Go struct, which is the canonical order of JSON.
+    /// The fields in the order of the Go struct, which is also the canonical JSON order.
     pub fields: Vec<Field>,
     /// The protobuf fields, ordered by number. Empty if the type has no protobuf form.
     pub wire: Vec<WireItem>,

@@ -80,7 +80,7 @@ impl Value {
         }
     }
 
-    /// Go's zero values in JSON: [`Value::is_empty`], false or 0.
+    /// Whether this is a Go zero value: empty ([`Value::is_empty`]), false or 0.
     pub fn is_zero(&self) -> bool {
         match self {
             Value::Bool(b) => !b,

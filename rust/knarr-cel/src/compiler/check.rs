@@ -34,7 +34,7 @@ struct Checker<'a> {
     overloads: Vec<Vec<&'static Overload>>,
 }
 
-/// Type-checks the tree below `root`, and replaces the nodes that turn out to be type names or qualified calls such as
+/// Type-checks the tree below `root`. Rewrites nodes that turn out to be type names or qualified calls, such as
 /// `sets.contains()`. The result is complete if there are no new issues.
 pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
     let n = ast.len();

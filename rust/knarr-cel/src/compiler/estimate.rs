@@ -180,7 +180,7 @@ impl Estimator<'_> {
         for step in steps {
             decl = match (step, &decl.kind) {
                 (PathStep::Items, Kind::List(inner, _) | Kind::Map(inner)) => inner,
-                // Kubernetes has no length limit for keys and assumes that they are empty.
+                // Kubernetes estimates the size of a map key as 0, because schemas cannot limit it.
                 (PathStep::Keys, Kind::Map(_)) => return Some(Range::exactly(0)),
                 (PathStep::Field(name), _) => &decl.field(name).filter(|field| field.name.as_ref() == Some(name))?.decl,
                 _ => return None,
@@ -351,7 +351,7 @@ impl Estimator<'_> {
                 let size = if args.is_empty() { items } else { items.plus(first.times(between)) };
                 (size.scaled(READ_COST), Some(size))
             }
-            // An address has 4 to 16 bytes; two of them are compared.
+            // The cost is that of reading two addresses of 4 to 16 bytes each.
             CostRule::ContainsIp => (Range { min: 1, max: 4 }, None),
             CostRule::ContainsIpString => (Range { min: 1, max: 4 }.plus(first.scaled(READ_COST)), None),
             CostRule::ContainsCidr => (Range { min: 3, max: 7 }, None),

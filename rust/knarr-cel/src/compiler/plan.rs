@@ -18,11 +18,11 @@ pub type OperandPair = Box<(Op, Op)>;
 #[derive(Debug)]
 pub enum Op {
     Constant(Val<'static>),
-    /// The slot of a variable.
+    /// Reads the variable in this slot.
     Variable(usize),
     Select(Box<Op>, Str),
     Has(Box<Op>, Str),
-    /// `a.?b`, and `a.b` if `a` is optional.
+    /// An optional field selection: `a.?b`, or `a.b` where `a` is optional.
     OptionalSelect(Box<Op>, Str),
     Index(OperandPair),
     OptionalIndex(OperandPair),
@@ -66,7 +66,7 @@ pub enum Op {
         rule: CostRule,
         guard: OverloadGuard,
     },
-    /// `target.check(verb)`
+    /// An authorization check: `target.check(verb)`.
     Authorize(OperandPair, OverloadGuard),
     Sum {
         list: Box<Op>,

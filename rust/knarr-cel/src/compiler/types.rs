@@ -146,8 +146,8 @@ impl fmt::Display for Type {
     }
 }
 
-/// How many type nodes one unification may visit, and how many all may visit in total. Each `.map(x, {x: x})` doubles
-/// the size of a type.
+/// Limits on the type nodes visited, per unification and in total. They are needed because each `.map(x, {x: x})`
+/// doubles the size of a type.
 const STEPS_MAX: usize = 1_000;
 const ALL_STEPS_MAX: usize = 2_000_000;
 

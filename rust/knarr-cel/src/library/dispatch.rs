@@ -137,7 +137,7 @@ fn parse_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>>
     value.map(Val::library).map_err(|why| EvalError::Error(why.into()))
 }
 
-/// Whether Kubernetes keeps a quantity as a whole number. That depends on how it is written, not on the amount.
+/// Whether Kubernetes treats the quantity as an integer. This depends on its spelling: `1` is, but `1000m` is not.
 fn is_integer_quantity(text: &str) -> bool {
     let end = text.find(|c: char| !c.is_ascii_digit() && !"+-.".contains(c)).unwrap_or(text.len());
     let (number, suffix) = text.split_at(end);

@@ -4,7 +4,7 @@ use crate::runtime::val::{EvalError, LibraryValue, Result, Val, eval_error, no_o
 use knarr_value::quote;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The error holds a message and the unparsed rest of the text.
+/// A parse result whose error holds a message and the remaining input.
 type ParseResult<'s, T> = std::result::Result<T, (&'static str, &'s str)>;
 
 /// Parses an address without a zone. IPv4-mapped IPv6 addresses are rejected as ambiguous.

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Semver {
-    /// major, minor, patch
+    /// The major, minor and patch versions.
     pub numbers: [u64; 3],
     pre_release: Vec<PreRelease>,
 }

@@ -23,7 +23,7 @@ pub enum CostRule {
     Or,
     If,
     Equals,
-    /// Comparing strings or bytes: the shorter one is read.
+    /// Costs one read of the shorter of two compared strings or byte sequences.
     Order,
     Add,
     Concat,
@@ -38,13 +38,13 @@ pub enum CostRule {
     StringOfBytes,
     Quote,
     Format,
-    /// Every element of a list is read, or every character of a string.
+    /// Costs one read of every list element or string character.
     Traverse,
-    /// The string argument is read once. `ParseTarget` reads the receiver instead.
+    /// Costs one read of the string argument. `ParseTarget` charges for the receiver instead.
     Parse,
     ParseTarget,
     ParseUrl,
-    /// A string is read twice.
+    /// Costs two reads of the string.
     Canonical,
     Replace,
     Split,
@@ -59,7 +59,7 @@ pub enum CostRule {
     Sets(u64),
     /// An authorization check. The cost limit allows two per expression.
     Authorize,
-    /// A selector is parsed.
+    /// The cost of parsing a label or field selector.
     Selector,
 }
 

@@ -1,6 +1,6 @@
 //! Evaluates a planned expression. Every step costs Kubernetes' units, and evaluation stops at the cost limit.
 //!
-//! An error is a value that most operators pass on. `&&`, `||`, `all` and `exists` ignore it if the other operands decide.
+//! Most operators propagate errors. `&&`, `||`, `all` and `exists` ignore an error if another operand fixes the result.
 
 mod loops;
 
@@ -342,7 +342,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok((self.eval_operand(&sides.0)?, self.eval_branch(&sides.1)?))
     }
 
-    /// `&&` and `||`: the first term with the value `decisive` decides, even after errors.
+    /// Evaluates `&&` or `||`. Short-circuits at the first term equal to `decisive`, ignoring earlier errors.
     fn eval_logical(&mut self, terms: &'a [Op], decisive: bool) -> Result<Val<'a>> {
         let mut first_error = None;
         for term in terms {

@@ -24,7 +24,7 @@ pub enum Val<'a> {
     Double(f64),
     Str(Text<'a>),
     Bytes(Arc<[u8]>),
-    /// Nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
     Time(Time),
     List(List<'a>),

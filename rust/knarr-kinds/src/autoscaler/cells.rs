@@ -12,7 +12,7 @@ pub fn reference_cell(row: &Row<'_>) -> Value {
     format!("{}/{}", part("kind"), part("name")).into()
 }
 
-/// `cpu: 12%/80%`: the current and the target value of each metric.
+/// Shows the current and target value of each metric, such as `cpu: 12%/80%`.
 pub fn metrics_cell(row: &Row<'_>) -> Value {
     let (specs, statuses) =
         (row.object.list_at(&["spec", "metrics"]), row.object.list_at(&["status", "currentMetrics"]));
@@ -48,7 +48,7 @@ fn format_metric(spec: &Value, status: &Value) -> String {
         Some(other) => other.to_string(),
         None => missing.to_owned(),
     };
-    // In Go, a missing value in a status is zero, and is shown as such.
+    // Show a value that a reported metric omits as 0, as Kubernetes does.
     let zero = if status.get(field).is_none_or(Value::is_null) { UNKNOWN } else { "0" };
     let average = target("averageValue");
     if of_resource {

@@ -7,7 +7,7 @@ use knarr_schema::custom::{Node, check, lists, prune};
 use knarr_schema::path::Path;
 use knarr_value::Value;
 
-/// Checks the defaults in the schema of a kind. Its metadata may have none, which is checked elsewhere.
+/// Validates the defaults in a top-level schema. Defaults in metadata are rejected elsewhere.
 pub fn validate_root(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &root.default {
         validate_default(root, default, &path.field("default"), errors);
@@ -17,7 +17,7 @@ pub fn validate_root(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-/// Checks the defaults of a schema and of all below it.
+/// Validates the defaults of a schema and its descendants.
 fn validate_subtree(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         validate_default(node, default, &path.field("default"), errors);

@@ -1,4 +1,4 @@
-//! The rules for each schema of a definition, beyond its structure.
+//! Validates the OpenAPI keywords and Kubernetes extensions in a CustomResourceDefinition's schemas.
 
 use std::collections::BTreeSet;
 

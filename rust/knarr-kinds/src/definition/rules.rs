@@ -1,4 +1,4 @@
-//! The validation rules in a definition's schemas: they must compile, and not be too costly.
+//! Checks that a CustomResourceDefinition's CEL rules compile and stay within the cost limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub fn compile_schema_rules(schema: &Value, path: &Path<'_>, errors: &mut Vec<Fi
 struct SchemaContext {
     /// The CEL declaration, if it has been built yet.
     decl: Option<Arc<Decl>>,
-    /// The maximum number of such values; None if the schema sets no limit.
+    /// How many values of one object this schema can apply to. None if unbounded.
     count: Option<u64>,
     /// The path below which old and new values cannot be correlated.
     uncorrelated: Option<String>,

@@ -18,7 +18,7 @@ enum Level {
     Field,
 }
 
-/// The errors of a schema, sorted like those of Kubernetes.
+/// Returns the reasons why a schema is not structural, in Kubernetes' order.
 pub fn structural_errors(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     validate_invariants(schema, Level::Root, path, &mut errors);

@@ -42,7 +42,7 @@ pub fn validate_time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks `manualSelector` of the template: the Jobs of a CronJob always get their selector from the server.
+/// Rejects `manualSelector` in a CronJob's template, because the server generates the selectors of its Jobs.
 pub fn validate_no_manual_selector(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.as_bool() == Some(true) {
         errors.push(FieldError::not_supported(scope.path.text(), Value::Bool(true), &["nil", "false"]));

@@ -1,4 +1,4 @@
-//! Job: the generated selector, which matches exactly its own pods by its uid, and the labels for it. Source:
+//! Generates a Job's selector and pod labels from its uid, so that the Job matches only its own pods. Source:
 //! kubernetes `pkg/registry/batch/job/strategy.go`.
 
 use knarr_schema::prepare::set_or_remove;

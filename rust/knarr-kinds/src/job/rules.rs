@@ -43,7 +43,7 @@ pub(super) fn error_without_value(path: String, detail: &str) -> FieldError {
     FieldError { value: None, ..FieldError::invalid(path, Value::Null, detail) }
 }
 
-/// The fields of Go's internal structs, by the field that contains them.
+/// Maps each JSON field to the field names of its internal Go struct.
 const GO_STRUCT_FIELDS: &[(&str, &[&str])] = &[
     ("policy", &["rules"]),
     ("onExitCodes", &["containerName", "operator", "values"]),
@@ -122,7 +122,7 @@ pub fn validate_generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     }
     let labels_of = |job: &Value| job.path(&["spec", "template", "metadata", "labels"]).cloned().unwrap_or_default();
     let labels = labels_of(scope.value);
-    // Jobs that are older than these labels may lack them.
+    // Allow an existing Job to lack the prefixed labels, because it may predate them.
     let prefixed =
         scope.old.map(labels_of).is_none_or(|old| [NAME_LABEL, UID_LABEL].iter().all(|l| old.get(l).is_some()));
     let mut expected = Map::new();

@@ -173,8 +173,8 @@ fn needs_pod_cidr(node: &Value) -> bool {
 }
 
 impl Behavior for PodCidrAllocator {
-    /// Reserves the ranges in the spec of a new Node, or assigns one. A Node keeps its ranges. One without a range gets
-    /// one at a later write, if one is free then.
+    /// Reserves the ranges that a new Node requests, or assigns a free range. Assigned ranges never change. If none is
+    /// free, the next write to the Node tries again.
     fn allocate(
         &self,
         cluster: &dyn Cluster,

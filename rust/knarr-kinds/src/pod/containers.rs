@@ -47,7 +47,7 @@ pub fn validate_init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Checks a PodSpec with the host's network: the host port must equal the container port. A template may omit it,
 /// because it is set when the pod is created.
 pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    // A pod has a status, a template does not.
+    // Distinguish a template from a pod by its missing status.
     let template = scope.frame.parent.is_some_and(|f| f.value.get("status").is_none());
     let list = scope.path.field("containers");
     for (index, container) in scope.get("containers").items().iter().enumerate() {

@@ -79,7 +79,7 @@ fn requests_from_limits(resources: &mut Value) {
     } else if requests.len() != before {
         requests.sort_keys();
     }
-    // Move `claims` to the end, as in the type table.
+    // Move `claims` to the end to keep the canonical field order.
     if let Some(claims) = resources.remove("claims") {
         resources.insert("claims", claims);
     }

@@ -18,7 +18,7 @@ use crate::list_at_mut;
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// Adds the requirements to all affinity terms and topology spread constraints.
+/// Merges matchLabelKeys and mismatchLabelKeys into the selectors of affinity terms and spread constraints.
 pub fn merge_into_selectors(pod: &mut Value, _old: Option<&Value>) {
     let Some(labels) = pod.path(&["metadata", "labels"]).and_then(Value::as_map).cloned() else { return };
     let Some(spec) = pod.get_mut("spec") else { return };

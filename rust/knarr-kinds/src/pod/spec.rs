@@ -1,4 +1,4 @@
-//! Small PodSpec rules that report their errors on a different field or value than they check.
+//! Miscellaneous PodSpec validation: DNS, scheduling gates, spread constraints, tolerations, images and sysctls.
 
 use std::collections::BTreeMap;
 
@@ -118,8 +118,8 @@ pub fn validate_os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks the name of a sysctl: it must not belong to a namespace that the pod shares with the host. `$$` is the
-/// PodSpec.
+/// Rejects a sysctl that belongs to a kernel namespace which the pod shares with the host. The calling rule group's
+/// root must be the PodSpec.
 pub fn validate_host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const IPC_SYSCTLS: [&str; 10] =
         ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];

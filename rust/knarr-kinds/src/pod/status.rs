@@ -1,4 +1,4 @@
-//! The parts of a pod's status that the server sets: the initial status, and what a kubelet cannot change.
+//! Initializes a new pod's status, and preserves server-set fields on status updates.
 
 use std::collections::BTreeMap;
 

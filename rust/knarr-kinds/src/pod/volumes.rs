@@ -47,7 +47,7 @@ pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
         let (sub, expression) = (text(mount, "subPath"), text(mount, "subPathExpr"));
         if !sub.is_empty() {
-            // Kubernetes' errors name the list, not the mount.
+            // As in Kubernetes, omit the mount's index from the error path.
             check_format(formats::validate_local_descending_path, sub, &scope.path.field("subPath"), errors);
         }
         if !expression.is_empty() {

@@ -94,7 +94,7 @@ impl PodSecurity {
     }
 }
 
-/// The pod in a request, or its template for pods.
+/// Returns the request's Pod, or the pod template of a workload.
 fn pod_or_template<'v>(request: &AdmissionRequest<'_>, object: &'v Value) -> Option<&'v Value> {
     let template = match request.resource {
         "pods" => Some(object),

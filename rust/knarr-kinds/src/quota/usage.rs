@@ -65,7 +65,7 @@ pub fn compute_usage(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
     usage
 }
 
-/// Returns the usage that a pod no longer counts for if it is stuck in deletion, as on a lost node. As in Kubernetes,
+/// Returns the usage to discount for a pod that is stuck terminating, for example on a lost node. As in Kubernetes,
 /// all but its object count expires one grace period after the deletionTimestamp.
 pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));

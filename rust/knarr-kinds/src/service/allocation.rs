@@ -30,7 +30,7 @@ const RANDOM_ATTEMPTS: usize = 32;
 const SHARE_FACTOR: usize = 16;
 /// The minimum share of a namespace, which lets it use all of a tiny range.
 const SHARE_MIN: usize = 16;
-/// The number of addresses from which a range is sampled before it is counted.
+/// Ranges with at least this many addresses are sampled first, to avoid counting their free addresses.
 const SAMPLED_RANGE_SIZE_MIN: usize = 1 << 15;
 const ADDRESS_PREFIX: &str = "clusterips/";
 const PORT_PREFIX: &str = "nodeports/";
@@ -327,8 +327,8 @@ impl Allocation<'_> {
         if !needs_node_ports(service) {
             return Ok(());
         }
-        // The built-in load balancer listens on the nodes, so prefer its port as node port to keep other Services off
-        // it.
+        // Prefer the Service port as the node port. The built-in load balancer listens on that port on the nodes, so
+        // no other Service should get it.
         let listens_on_nodes =
             service_type(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
         // Ports with the same number and different protocols share a node port, just like they share an address.

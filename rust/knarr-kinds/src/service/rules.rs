@@ -174,7 +174,7 @@ fn check_unchanged(scope: &Scope<'_>, field: &str, singular: &str, errors: &mut 
     };
     if new.len() == old.len() {
         for index in (0..old.len()).filter(|i| old[*i] != new[*i]) {
-            // For families, Kubernetes' error always names the first one.
+            // As in Kubernetes, always report an ipFamilies error at index 0.
             fail(if field == "ipFamilies" { 0 } else { index }, "may not change once set".into());
         }
         return;

@@ -203,7 +203,7 @@ impl Search {
         right: &'v Path,
     ) -> Result<bool, Error<'v>> {
         if sign.is_empty() {
-            // In Go, a failed step returns its input, so the test passes unless a field is missing.
+            // As in client-go, an existence test fails only on a missing field, not on other errors.
             return match self.eval_path(left, vec![item]) {
                 Err(Error::Other(_)) => self.count_visits(1).map(|()| false),
                 found => Ok(found.map_or(true, |found| !found.is_empty())),

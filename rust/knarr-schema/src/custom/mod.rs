@@ -8,7 +8,7 @@
 //! it was written with. If the schema has changed since, or another version is requested, the object is pruned and
 //! defaulted again on read. If the definition names a webhook, only that can convert between versions ([`conversion`]).
 //!
-//! Start reading at [`Custom`], then [`node`].
+//! Start reading at [`CustomKind`], then [`node`].
 
 pub mod cel_types;
 pub mod check;
@@ -53,7 +53,7 @@ pub struct Version {
     expensive: bool,
 }
 
-/// The custom part of a compiled kind.
+/// The schemas and version settings of a compiled custom kind.
 #[derive(Debug)]
 pub struct Custom {
     own: Arc<Version>,
@@ -253,7 +253,7 @@ impl Custom {
             found
         };
         let found = duplicates(value);
-        // An object that had duplicates may keep them.
+        // Report duplicates only if the old object had none.
         if !found.is_empty() && old.is_none_or(|old| duplicates(old).is_empty()) {
             errors.extend(found);
         }

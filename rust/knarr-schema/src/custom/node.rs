@@ -53,7 +53,7 @@ pub struct Node {
     pub preserve: bool,
     /// This node or an ancestor preserves unknown fields. Only field ownership uses this.
     pub open: bool,
-    /// An object with its own apiVersion, kind and metadata. True for the root.
+    /// Whether the value has its own apiVersion, kind and metadata. True for the root.
     pub embedded: bool,
     pub int_or_string: bool,
     /// Whether server-side apply treats the value as a string. True if the format is empty or `byte`.
@@ -68,7 +68,7 @@ pub struct Node {
     pub default: Option<Value>,
     /// The size of the default as JSON, with the defaults within it.
     pub default_bytes: usize,
-    /// Sorted by name.
+    /// The named properties, sorted by name.
     pub properties: Vec<(Str, Node)>,
     pub additional: AdditionalProperties,
     pub items: Option<Box<Node>>,

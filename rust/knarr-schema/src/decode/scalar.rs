@@ -130,7 +130,7 @@ pub fn go_string_type(owner: &str, field: &str) -> Option<&'static str> {
     GO_STRING_TYPES.iter().find(|(o, f, _)| *o == owner && *f == field).map(|(.., name)| *name)
 }
 
-/// Struct, field and Go type, for structs that users write manually.
+/// Maps a struct and field to its named Go string type. Covers only structs that occur in manifests.
 const GO_STRING_TYPES: &[(&str, &str, &str)] = &[
     ("ObjectMeta", "uid", "types.UID"),
     ("OwnerReference", "uid", "types.UID"),

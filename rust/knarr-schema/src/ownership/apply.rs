@@ -179,7 +179,7 @@ impl Applier<'_> {
             !kept.is_empty()
         });
         let set = set.difference(&reset::SERVER_MANAGED_FIELDS);
-        // As in Kubernetes, an apply that changes nothing sets no time. A new manager of the object then has none.
+        // As in Kubernetes, update the entry's timestamp only if the apply changes the object.
         let changed = merged != *self.old;
         let position = list.iter().position(|e| self.who.matches(e));
         match (set.is_empty(), position) {

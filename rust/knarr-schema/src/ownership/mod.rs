@@ -38,9 +38,9 @@ pub struct Manager {
     /// `fieldManager` of the request, otherwise the user agent up to its first `/`. An empty name is written as
     /// `unknown`.
     pub name: Str,
-    /// `status`, `scale` ...; empty for the object itself.
+    /// The subresource, such as `status` or `scale`. Empty for the object itself.
     pub subresource: Str,
-    /// `apps/v1`: the version of the request.
+    /// The API version of the request, such as `apps/v1`.
     pub api_version: Str,
 }
 

@@ -125,7 +125,7 @@ impl<'a> Comparison<'a> {
     ) -> bool {
         let empty_list = |v: Option<&Value>| v.and_then(Value::as_list).is_none_or(<[Value]>::is_empty);
         let empty_map = |v: Option<&Value>| v.and_then(Value::as_map).is_none_or(Map::is_empty);
-        // Two empty lists or maps are one leaf, so that empty and null remain different.
+        // Compare empty lists and maps as leaves, so that a change between empty and null is detected.
         let (empty_lists, empty_maps) = (empty_list(old) && empty_list(new), empty_map(old) && empty_map(new));
         match type_ref.resolve(self.types, Some(sample)) {
             Atom::List { relation: relation @ (Relation::Set | Relation::Keys(_)), element } if !empty_lists => {

@@ -16,7 +16,7 @@ pub struct At {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Field(Str),
-    /// A field with a different name in errors, as Kubernetes has in some places.
+    /// A field's name, and the different name that Kubernetes reports in errors.
     Named(Str, Str),
     /// The value of one key of a map.
     Key(Str),

@@ -65,7 +65,7 @@ pub fn is_unset(value: &Value) -> bool {
     value.is_empty()
 }
 
-/// The position of a named group.
+/// The index of a named rule group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupId(pub(super) usize);
 

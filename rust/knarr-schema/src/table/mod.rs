@@ -41,7 +41,7 @@ pub const CELLS: &[(&str, Cell)] = &[
 
 /// How the cells of a column are computed.
 enum CellSource {
-    /// From the value at the column's path.
+    /// The cell shows the value at the column's path.
     Plain,
     Cell(Cell),
     Json(JsonPath),

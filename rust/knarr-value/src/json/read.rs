@@ -170,7 +170,7 @@ impl<'t> Reader<'t> {
             None => "unexpected end of JSON input".to_owned(),
             Some(b) => format!("invalid character {} {context}", quote_char(b)),
         };
-        // Go counts the bytes read, including the invalid one.
+        // Include the invalid byte in the offset, as Go does.
         Box::new(Error::Json { message, offset: (self.at + 1).min(self.bytes.len()) })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::Value;
 
-/// The escape of a byte below 0x80: 0 = none, b'u' = \u00xx, other = backslash and that letter.
+/// How to escape each ASCII byte: 0 means no escape, b'u' means \u00xx, and any other value follows a backslash.
 const ESCAPE: [u8; 256] = {
     let mut table = [0u8; 256];
     let mut i = 0;

@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         Err(wire_error("integer overflow"))
     }
 
-    /// Field number and wire type; None at the end.
+    /// Reads the next field number and wire type. Returns None at the end of the input.
     pub(super) fn read_tag(&mut self) -> Result<Option<(u32, u8)>> {
         if self.rest.is_empty() {
             return Ok(None);

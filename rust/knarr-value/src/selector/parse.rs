@@ -50,7 +50,7 @@ fn tokenize(text: &str) -> Vec<(Token, String)> {
         while at < bytes.len() && b" \t\r\n".contains(&bytes[at]) {
             at += 1;
         }
-        // In Kubernetes, too, a NUL ends the text.
+        // Treat a NUL byte as the end of the input, as Kubernetes does.
         if at >= bytes.len() || bytes[at] == 0 {
             items.push((Token::End, String::new()));
             return items;

@@ -294,7 +294,7 @@ impl<'t> Parser<'t> {
         let mut items = Vec::new();
         while self.has_next_element(']', items.is_empty())? {
             items.push(match self.tokens.take_if(&Token::Key)? {
-                // `[a: 1]` is `[{a: 1}]`.
+                // A key-value pair in a flow sequence is a one-entry mapping: `[a: 1]` means `[{a: 1}]`.
                 Some(mark) => {
                     self.check_depth(depth + 1)?;
                     self.bytes += size_of::<Value>();

@@ -192,7 +192,7 @@ fn is_timestamp(s: &str) -> bool {
         return false;
     }
     let Some((separator, time)) = time else { return true };
-    // With T a time zone is required, with a space none is allowed.
+    // A time zone is required if `T` separates date and time, and forbidden if a space does.
     let zone = time.find(['Z', '+', '-']);
     let clock = &time[..zone.unwrap_or(time.len())];
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
