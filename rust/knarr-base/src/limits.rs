@@ -54,8 +54,8 @@ pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 64 << 20;
 pub const SNAPSHOT_LOG_RATIO: u64 = 4;
 /// Bytes of one page of a snapshot before compression. A page is read under one lock and has one checksum.
 pub const SNAPSHOT_PAGE_BYTES: usize = 256 << 10;
-/// Keys that a walk reads under one lock. If a list copies 2 kB for each, 128 take about 50 us, the longest time that a
-/// writer waits for a reader.
+/// Maximum keys that a range scan reads while it holds the lock. At 2 kB each, copying them takes about 50 us, which is
+/// the longest that a writer waits for a reader.
 pub const RANGE_KEYS_PER_LOCK: usize = 128;
 /// Seconds of history that reads at a revision and resumed watches can rely on (Kubernetes'
 /// `--etcd-compaction-interval`).
@@ -66,7 +66,7 @@ pub const MAINTENANCE_SECONDS: u64 = 5;
 pub const HISTORY_BYTES_MAX: usize = 512 << 20;
 /// Maximum number of consecutive delta-encoded versions of a key. Decoding takes about 5 us per version.
 pub const DELTA_CHAIN_MAX: usize = 16;
-/// Bytes of all live records of a key space: the largest default quota, and that of a store without a server.
+/// Maximum bytes of live records in a key space. It caps the default quota, and is the quota of a standalone store.
 pub const SPACE_BYTES_MAX: usize = 8 << 30;
 /// Maximum number of leases in the store.
 pub const STORE_LEASES_MAX: usize = 1 << 20;
@@ -83,8 +83,8 @@ pub const PROPOSALS_IN_FLIGHT_MAX: usize = 1 << 16;
 /// Bytes of a request's body. This is kube-apiserver's limit, so that knarr accepts and refuses the same bodies, with
 /// the same message.
 pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
-/// Bytes of large responses that clients have not read yet, 1 GiB: some lists of 100,000 pods. Beyond this, lists wait
-/// and then get 429.
+/// Maximum bytes of large responses that clients have not read yet, enough for several lists of 100,000 pods. Beyond
+/// this, lists wait and then get 429.
 pub const UNREAD_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
 /// a millisecond, so that the change of threads adds little.

@@ -2,7 +2,7 @@
 //! asserts that it was reached.
 //!
 //! Without a test, a mark costs one relaxed load (tigerbeetle `src/testing/marks.zig`). Use [`hit`] in the branch and
-//! [`Watch`] in the test.
+//! [`MarkCounter`] in the test.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

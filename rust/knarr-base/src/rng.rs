@@ -51,7 +51,7 @@ impl SeededRng {
     }
 }
 
-/// A bijection on 64 bits in which every input bit affects every output bit.
+/// Scrambles a number reversibly, so that every input bit affects every output bit.
 #[must_use]
 pub fn mix(value: u64) -> u64 {
     let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -102,8 +102,8 @@ impl Client {
         Ok(Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) })
     }
 
-    /// A client for the same servers with the same credentials, but its own connections. Clients with consecutive
-    /// numbers use all servers evenly, also after one has failed.
+    /// Creates a client with its own connections, whose server order depends on `number`. Clients with consecutive
+    /// numbers spread evenly over the servers, even after a server has failed.
     #[must_use]
     pub fn with_rotated_servers(&self, number: usize) -> Self {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))

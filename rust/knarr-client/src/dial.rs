@@ -108,7 +108,7 @@ fn redact_credentials(url: &str) -> String {
     format!("{scheme}***@{address}")
 }
 
-/// `%40` becomes `@`. A `%` without two hexadecimal digits stays.
+/// Decodes percent escapes such as `%40`. Invalid escapes are left unchanged.
 fn percent_decoded(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -256,7 +256,7 @@ async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy
     Ok(())
 }
 
-/// SOCKS 5 without a password; the proxy resolves the name (RFC 1928).
+/// Opens a tunnel through a SOCKS 5 proxy, without authentication. The proxy resolves the name (RFC 1928).
 async fn open_socks_tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
     let length =
         u8::try_from(server.host.len()).map_err(|_| io::Error::other("the host's name is too long for SOCKS"))?;

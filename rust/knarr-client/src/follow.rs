@@ -162,8 +162,8 @@ impl Client {
         self.watch(follow, feed, observer, state).await
     }
 
-    /// Lists all pages. The first list accepts any revision from the server's cache. After an expiry that could lead to
-    /// the same 410 again, so then the newest state is requested.
+    /// Lists all pages. The first list accepts any revision from the server's cache. After a 410, `newest` bypasses the
+    /// cache, which could return the expired revision again.
     async fn list(&self, follow: &Follow, feed: &dyn Receiver, newest: bool) -> Result<String, Interruption> {
         feed.begin_list();
         let any = if newest { "" } else { "&resourceVersion=0&resourceVersionMatch=NotOlderThan" };

@@ -34,7 +34,7 @@ pub struct Step {
 /// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepResult {
-    /// The written object. Revision 0: it has none (a Status, a Binding).
+    /// The object was written. The revision is 0 if the response has none, as for a Status or a Binding.
     Written {
         name: Box<str>,
         uid: Box<str>,

@@ -18,7 +18,7 @@ const STREAMS_MAX: usize = 100;
 pub struct Pool {
     pub dialer: Dialer,
     pub servers: Vec<Server>,
-    /// The server that responded last.
+    /// The index of the server that responded last.
     current: AtomicUsize,
     shared: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, usize)>>,

@@ -26,7 +26,7 @@ fn provider() -> Arc<CryptoProvider> {
 pub struct ClientCertificate(ArcSwapOption<CertifiedKey>);
 
 impl ClientCertificate {
-    /// Like `set`, if the certificate differs from the current one. Returns whether it does.
+    /// Replaces the certificate and key if the certificate has changed. Returns whether it has.
     pub fn renew(&self, certificate: &[u8], key: &[u8]) -> Result<bool, Error> {
         let leaf = CertificateDer::from_pem_slice(certificate).ok();
         if self.0.load().as_ref().is_some_and(|current| current.cert.first() == leaf.as_ref()) {

@@ -14,7 +14,7 @@ const UDP_BYTES_MAX: u16 = 4096;
 /// The size of a record without data.
 const RECORD_BYTES_MIN: usize = 11;
 
-/// The transport of a query: a datagram has a maximum size, a stream has not.
+/// The transport of a query, which determines the size limit of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     Udp,
@@ -107,7 +107,7 @@ pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     encode(whole, bytes_max).unwrap_or_else(|| reply.to_vec())
 }
 
-/// An upstream server's response to `query`, shortened if that server has ignored the client's size limit.
+/// Truncates an upstream server's response if it exceeds the client's size limit.
 pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transport) -> Vec<u8> {
     let shortened = || {
         let bytes_max = response_bytes_max(&Message::from_vec(query).ok()?, transport);
@@ -197,7 +197,7 @@ fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
     reply.to_vec().ok()
 }
 
-/// FORMERR for a query with at least a valid header; no response to anything else.
+/// Responds with FORMERR if the query has a valid header, and drops the query otherwise.
 fn format_error(query: &[u8]) -> Answer {
     let [a, b, flags, ..] = query else { return Answer::Drop };
     if query.len() < 12 || flags & 0x80 != 0 {

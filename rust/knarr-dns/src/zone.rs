@@ -49,7 +49,7 @@ pub(crate) struct Zone<'a> {
     pub index: &'a Index,
     /// In lower case, without the last dot.
     pub domain: &'a str,
-    /// Rotates the records of a name.
+    /// The offset by which a name's records are rotated, for load balancing.
     pub rotation: u32,
     /// Caps the records built for a large Service, at slightly more than fit into a response.
     pub records_max: usize,
@@ -257,7 +257,7 @@ fn with_labels<T>(name: &Name, with: impl FnOnce(&[&str]) -> T) -> T {
     with(&lower.iter().map(|label| std::str::from_utf8(label).unwrap_or("\u{fffd}")).collect::<Vec<_>>())
 }
 
-/// `10-244-0-7` or `fd00--7` as an address.
+/// Parses a label such as `10-244-0-7` or `fd00--7` as an IP address.
 fn dashed_address(label: &str) -> Option<IpAddr> {
     if label.bytes().filter(|b| *b == b'-').count() == 3
         && let Ok(v4) = label.replace('-', ".").parse::<Ipv4Addr>()

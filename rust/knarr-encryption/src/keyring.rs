@@ -22,7 +22,7 @@ pub struct Keyring<'a> {
 }
 
 impl<'a> Keyring<'a> {
-    /// Parses the record. A damaged one yields an unknown key id, so that no Secret is written.
+    /// Parses the record. A damaged record yields an unknown key id, so writes of Secrets fail.
     #[must_use]
     pub fn parse(value: &'a [u8]) -> Self {
         let (id, handover) = value.split_at(ID_BYTES.min(value.len()));
@@ -40,7 +40,7 @@ impl<'a> Keyring<'a> {
         Ok(value)
     }
 
-    /// The current key, if one of `keys` decrypts a copy.
+    /// Decrypts the current key from the handover. Returns None if none of `keys` can decrypt it.
     pub(crate) fn decrypt_current_key(&self, keys: &Keys) -> Option<Key> {
         let mut copies = self.handover.chunks(KEY_BYTES + OVERHEAD_BYTES);
         copies.find_map(|copy| keys.decrypt(KEYRING, copy).ok()?.try_into().ok())

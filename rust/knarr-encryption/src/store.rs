@@ -18,7 +18,7 @@ use crate::keys::{Error, Key, Keys, key_id_of_value};
 pub const SECRETS: &[u8] = b"core/secrets/";
 const SECRETS_END: &[u8] = b"core/secrets0";
 const SPACE: KeySpace = KeySpace::Cluster;
-/// How many records are taken from the inner store before they are decrypted, which must not happen under its lock.
+/// The number of records read at a time. They are decrypted after the inner store's lock is released.
 const PAGE_RECORDS: usize = 256;
 
 /// A store whose Secrets are encrypted in `inner`, from the moment that the record [`KEYRING`] exists there. Their
@@ -76,7 +76,7 @@ impl Cipher {
         self.keys.read().encrypt(id, path, plain).map(Bytes::from).map_err(|error| to_store_error(path, &error))
     }
 
-    /// Decrypts a record of [`SPACE`]. One that is not encrypted is returned unchanged.
+    /// Decrypts a record of [`SPACE`]. An unencrypted record is returned unchanged.
     fn decrypt(&self, path: &[u8], record: &Arc<Record>) -> Result<Arc<Record>, StoreError> {
         let Some(id) = key_id_of_value(&record.value).filter(|_| path.starts_with(SECRETS)) else {
             return Ok(record.clone());
@@ -200,9 +200,8 @@ impl EncryptedStore {
         Ok(self.inner.get(SPACE, KEYRING, None)?.map_or(Revision(0), |record| record.mod_revision))
     }
 
-    /// Starts a transaction with its Secrets encrypted, on the condition that the keyring is still the one seen here.
-    /// So a master that lags behind cannot store a Secret with a retired key, or with none. Returns the revision of
-    /// that keyring too.
+    /// Encrypts a transaction's Secrets and starts it, on the condition that the keyring is unchanged. This keeps a
+    /// lagging master from storing a Secret unencrypted or with a retired key. Also returns the keyring's revision.
     fn start_encrypted_txn(
         &self,
         txn: &Txn,

@@ -82,7 +82,7 @@ impl Options {
                 address: address.clone(),
                 why: root_cause(&error).to_string(),
             };
-            // With `https`, tonic would add its own TLS to the connector's.
+            // Always use `http`: with `https`, tonic would add a second TLS layer on top of the connector's.
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(wrong)?
                 .connect_timeout(CONNECT_TIMEOUT)

@@ -39,7 +39,7 @@ pub struct CopyReport {
     pub kept: bool,
 }
 
-/// Why a copy failed. What was written so far stays under the prefix, which no cluster can use then.
+/// Why a copy failed. The partial copy stays in etcd, and no cluster can use its prefix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CopyError {
@@ -123,7 +123,7 @@ impl CopyTarget {
     }
 }
 
-/// The key of the first record in which two stores differ. It verifies a copy out of etcd.
+/// Returns the first key whose record differs between two stores. Used to verify a copy from etcd.
 ///
 /// Errors: a store cannot be read.
 pub fn first_difference(one: &dyn Store, other: &dyn Store) -> Result<Option<String>, StoreError> {

@@ -128,7 +128,7 @@ impl Shared {
         let name = Bytes::copy_from_slice(self.options.name.as_bytes());
         let request = TxnRequest::if_created_at(key.clone(), 0, RequestOp::put(key, name, lease));
         tracing::debug!("election started");
-        // The watch reports who has won.
+        // Ignore whether the transaction succeeded: the watch reports the winner.
         if let Ok(answer) = self.client.txn(request).await {
             self.request_progress(revision_of(answer.header.as_ref()));
         }

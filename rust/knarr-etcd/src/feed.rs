@@ -62,7 +62,7 @@ async fn watch(
 impl Shared {
     /// The revision up to which etcd's history is compacted, or 0. etcd reports it only when it cancels a watch.
     async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
-        // The marker of the cluster exists, so there is at least one event if nothing is compacted.
+        // Watch the cluster's marker key. It always exists, so the watch gets an event unless it is compacted.
         let (_requests, mut stream) =
             watch(&self.client, (self.layout.cluster_key(), Bytes::new()), Revision(1)).await?;
         while let Some(message) = stream.message().await? {
@@ -229,7 +229,7 @@ impl Shared {
     /// Splits a message of the watch into revisions, and queues them. etcd sends whole revisions, in order.
     fn queue_revisions(&self, message: WatchResponse, queue: &mut RevisionQueue<Vec<Event>>) {
         if message.events.is_empty() {
-            // The watch's first response has the current revision, although the events up to it are still to come.
+            // Ignore the revision of the watch's first response, because the events up to it have not arrived yet.
             if !message.created {
                 queue.push(revision_of(message.header.as_ref()), Vec::new(), false);
             }

@@ -40,7 +40,7 @@ pub struct ReadLease {
     pub owner: Option<(i64, Revision)>,
     /// The creation revision of the key that this master has begun to delete.
     released: Revision,
-    /// Until when this master's lease certainly exists.
+    /// The time until which this master's lease is guaranteed to exist.
     pub until: Instant,
 }
 

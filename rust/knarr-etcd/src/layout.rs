@@ -42,7 +42,7 @@ fn folder(space: KeySpace) -> &'static str {
     }
 }
 
-/// The smallest key that does not begin with `prefix`, which ends in a slash.
+/// Returns the exclusive end of the key range that begins with `prefix`, which must end in a slash.
 fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
@@ -114,8 +114,8 @@ impl Layout {
         self.folder_marker(space, if ranged { b"" } else { parent(key) })
     }
 
-    /// The markers that record deletions in a range: a range of markers, and the one for ranged deletions. Unless the
-    /// range is exactly one folder, they also record deletions outside it.
+    /// Returns the marker keys to check for deletions in a range: the range of folder markers, and the marker for
+    /// ranged deletions. Unless the range is exactly one folder, they also cover deletions outside it.
     pub fn deletion_markers(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
         let single = self.folder_marker(space, b"");
         if from.ends_with(b"/") && to == prefix_end(from) {

@@ -54,7 +54,7 @@ impl Shared {
                 continue;
             }
             self.raise_feature_level().await;
-            // Like kube-apiserver, the leader keeps etcd's database small, whoever else uses it.
+            // Compact etcd from the leader, as kube-apiserver does. This also affects etcd's other users.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
                 if let Err(CallError::Refused(status)) = self.client.compact(COMPACT_TIMEOUT, revision).await {

@@ -24,7 +24,7 @@ pub fn encode_marker(cluster: &str, level: u32) -> Bytes {
     format!("{cluster} {level}").into()
 }
 
-/// Parses a marker. A damaged one matches no cluster.
+/// Parses a marker into its text and feature level. A damaged marker matches no cluster.
 pub fn parse_marker(value: &[u8]) -> (String, u32) {
     let text = String::from_utf8_lossy(value);
     let (cluster, level) = text.rsplit_once(' ').unwrap_or((&text, "0"));
@@ -55,7 +55,7 @@ fn status_to_error(address: &str, status: &Status) -> ConnectError {
     ConnectError::Unreachable { address, why: cause.to_string() }
 }
 
-/// The TLS error in a chain. It is often inside an I/O error, which does not name it as its source.
+/// Finds the TLS error among a status's causes. It also looks inside I/O errors, whose `source` hides it.
 fn find_tls_error(status: &Status) -> Option<&TlsError> {
     error_chain(status).find_map(|error| {
         let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);

@@ -108,7 +108,7 @@ impl Shared {
             if term(read.header.as_ref()) == term(answer.header.as_ref()) {
                 self.update_group(|group| group.read_lease.until = sent + LEASE_VALIDITY);
             }
-            // This detects a stuck watch, which would hide other masters.
+            // Request progress to detect a stuck watch, which would hide other masters.
             self.request_progress(revision_of(read.header.as_ref()));
         }
         Ok(())

@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     /// Until when reads need not ask etcd, in nanoseconds of the clock.
     reads_until: AtomicU64,
     open: AtomicBool,
-    /// Whether the watch has replayed the history from before the start, which is not logged.
+    /// Whether the watch has finished replaying old history. Changes are logged only after that.
     pub caught_up: AtomicBool,
     /// The id of the etcd cluster.
     pub etcd_id: AtomicU64,
@@ -199,7 +199,7 @@ impl Shared {
         })
     }
 
-    /// Answers waiting readers until there are none: one read of etcd for all that wait at its start.
+    /// Answers pending barriers until none are left. Each read from etcd serves all barriers queued before it.
     async fn serve_barriers(self: Arc<Self>) {
         loop {
             let waiting = {

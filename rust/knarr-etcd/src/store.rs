@@ -46,7 +46,7 @@ pub struct EtcdStore {
     worker: Mutex<Option<Worker>>,
 }
 
-/// The thread for everything that concerns etcd. It ends when this is dropped.
+/// The thread that runs all etcd calls. It ends when this value is dropped.
 ///
 /// One thread is faster than two, which would need more wake-ups per write. Unlike tokio's multi-threaded runtime, it
 /// also runs all waiting calls before it writes to the connection, so that they share a packet.

@@ -151,7 +151,7 @@ impl Plan {
         for condition in &txn.compare {
             match condition {
                 Compare::Term { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
-                // A range that has changed cannot become unchanged again.
+                // No comparison is needed, because a range that has changed stays changed.
                 Compare::Unchanged { .. } if !succeeds => {}
                 Compare::Unchanged { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
                 Compare::ModRevision { key, .. }
@@ -210,7 +210,7 @@ fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<
             let (ranged, single) = layout.deletion_markers(space, from, to);
             vec![before(layout.range(space, from, to)), before(ranged), before((single, Bytes::new()))]
         }
-        // A counter is compared by its revision.
+        // `Plan::optimistic` compares the counter's revision instead.
         Compare::CounterFits { .. } => Vec::new(),
     }
 }

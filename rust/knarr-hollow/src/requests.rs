@@ -145,8 +145,8 @@ impl State {
         done
     }
 
-    /// Holds the request's permit until the server responds again. So an outage fails only the requests in progress,
-    /// not one for each that the rate would start.
+    /// Waits until the server responds again, while the caller holds its permit. This keeps new requests from starting,
+    /// so an outage fails only the requests in progress.
     async fn wait_for_server(&self, since: Instant) {
         self.down_since.lock().get_or_insert(since);
         let _guard = self.probe_lock.lock().await;

@@ -122,7 +122,7 @@ impl Line {
     }
 }
 
-/// Turns a value into a JSON string if it would not read as one word.
+/// Quotes a value as a JSON string if it is empty or contains separators.
 fn quote(value: &str) -> String {
     if !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '=' | '\x1c'..='\x1f')) {
         return value.to_owned();
@@ -144,7 +144,7 @@ fn escape_unprintable(text: &str) -> String {
         match c {
             ' '..='~' => out.push(c),
             '\n' | '\r' | '\t' => out.extend(c.escape_default()),
-            // After the first character of a text, Rust escapes the same Unicode categories as Python.
+            // Keep printable characters. The leading space makes Rust escape the same categories as Python.
             _ if format!(" {c}").escape_debug().count() == 2 => out.push(c),
             ..='\u{ff}' => out += &format!("\\x{:02x}", u32::from(c)),
             '\u{100}'..='\u{ffff}' => out += &format!("\\u{:04x}", u32::from(c)),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::line::Source;
 
-/// A namespace's time slice. It is about as long as one turn of a log that has a backlog.
+/// A namespace's time slice, which is about the duration of one turn of a busy log.
 const SLICE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Backlog {
         self.by_namespace.is_empty()
     }
 
-    /// Queues the logs. One that is already queued keeps its position.
+    /// Queues the logs. A log that is already queued keeps its position.
     pub fn add(&mut self, logs: Vec<(PathBuf, Arc<Source>)>) {
         for (path, source) in logs {
             if self.queued.insert(path.clone()) {

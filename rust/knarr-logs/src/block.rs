@@ -71,7 +71,7 @@ impl Batch {
         self.times.iter().fold(Span::EMPTY, |span, &time| span.union(Span::at(time)))
     }
 
-    /// The line with this index, whose text is in this part of `texts`.
+    /// Returns the line at `index`. `text` is its byte range in `texts`.
     pub fn line(&self, index: usize, text: Range<usize>) -> Line<'_> {
         let flags = self.flags[index];
         let stream = if flags & STDERR == 0 { Stream::Stdout } else { Stream::Stderr };
@@ -79,7 +79,7 @@ impl Batch {
     }
 }
 
-/// The place of a block in its log.
+/// The position of a block in its log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockPosition {
     pub first_line: u64,
@@ -221,7 +221,7 @@ impl Decoder {
         self.decode_times(header, payload, batch)
     }
 
-    /// The first half of `decode`, which leaves the batch without times.
+    /// Decompresses only the texts of a block.
     pub fn decode_texts(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         batch.clear();
         batch.texts.reserve_exact(header.raw_bytes as usize);
@@ -230,7 +230,7 @@ impl Decoder {
         (batch.texts.last() == Some(&b'\n')).then_some(())
     }
 
-    /// The second half of `decode`, which adds the times.
+    /// Decompresses the times and flags of a block. Call it after `decode_texts`.
     pub fn decode_times(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         const BYTES_PER_LINE_MAX: usize = 11;
         let lines = header.lines as usize;

@@ -8,7 +8,7 @@ use crate::line::Source;
 use crate::losses::Losses;
 use crate::segment::{Segment, SegmentId};
 
-/// Limits the files and catalog entries. A node that starts a pod every 20 s for a week stays below it.
+/// Maximum number of segments. A node that starts a pod every 20 s for a week stays below it.
 pub(crate) const SEGMENTS_MAX: usize = 32_768;
 /// A full store frees an extra 1/256 of its limit, so that retention does not run after each write.
 const SLACK_PARTS: u64 = 256;

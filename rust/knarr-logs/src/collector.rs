@@ -114,7 +114,7 @@ impl Collector {
             } else {
                 let source = Source::clone(&preamble.source).truncated();
                 preamble.source = Arc::new(Source { labels: labels.intern(source.labels), ..source });
-                // If a crash has cut the last block, its lines are read again.
+                // Resume at the stored cursor, so that the lines of a block truncated by a crash are read again.
                 let (path, source, format) = (preamble.path.clone(), preamble.source.clone(), preamble.format);
                 let (tail, writer) = (Tail::new(&path, format, preamble.cursor), Writer::new(*preamble, segment));
                 self.followed
@@ -264,7 +264,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Frees the buffers, which a burst has grown.
+    /// Frees the buffers, which may have grown during a burst.
     pub fn release_buffers(&mut self) {
         (self.buffer, self.batch) = Default::default();
     }

@@ -68,8 +68,8 @@ fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
 
 /// All files that have records, oldest first.
 ///
-/// They are opened from the newest on. A rotation at the same time moves files the same way, so one can be seen twice,
-/// but none is missed.
+/// Opens the newest file first. A concurrent rotation renames files in the same direction, so a file may be seen twice,
+/// but is never missed.
 pub(crate) fn open_log_files(path: &Path) -> io::Result<Vec<LogFile>> {
     let path = fs::read_link(path).map_or_else(|_| path.to_owned(), |target| path.with_file_name("").join(target));
     let mut files = Vec::from_iter(LogFile::open(&path)?);

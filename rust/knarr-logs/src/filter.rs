@@ -84,8 +84,8 @@ impl Filter {
         Ok(Filter { grep, conditions, since: query.since, until: query.until, sources: Some((query, selector)) })
     }
 
-    /// Whether the source matches. Without its details, it counts as a match if it could be one. A large selector makes
-    /// this slow, so call it without a lock.
+    /// Whether the source matches. A summary without details matches if the full source could. A large selector makes
+    /// this slow, so do not hold a lock.
     pub(crate) fn selects(&self, source: &Source) -> bool {
         let has_details = |(query, selector): &(Query, LabelSelector)| {
             (query.workload.is_empty() || source.owners.contains(&query.workload)) && selector.matches(&source.labels)
@@ -93,7 +93,7 @@ impl Filter {
         self.selects_name(source) && (source.lacks_details || self.sources.as_ref().is_none_or(has_details))
     }
 
-    /// The part of `selects` that is cheap, and the same for all segments of a log.
+    /// Checks only the source's names. This is cheap, and gives the same result for all segments of a log.
     pub(crate) fn selects_name(&self, source: &Source) -> bool {
         let Some((query, _)) = &self.sources else { return true };
         let is = |desired: &str, actual: &str| desired.is_empty() || desired == actual;

@@ -50,7 +50,7 @@ impl Grep {
         Ok(Grep { step_bytes: STEP_COST.div_ceil(dfa.get_nfa().states().len()), regex, dfa, fits_blocks })
     }
 
-    /// The first match in lines of at most `step_bytes`.
+    /// Finds the first match in `lines`, which must not exceed `step_bytes`.
     pub fn find(&self, lines: &[u8]) -> Option<Range<usize>> {
         self.regex.find(lines).map(|found| found.range())
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The size limit of a line's labels, as JSON. Labels with later keys are left out.
 const LABELS_BYTES_MAX: usize = 64 << 10;
-/// Four quotes, a colon and a comma.
+/// The JSON overhead of a label: four quotes, a colon and a comma.
 const JSON_BYTES_PER_LABEL: usize = 6;
 
 /// A pod's labels, sorted by key. Cloning is cheap.

@@ -98,7 +98,7 @@ impl Source {
     }
 }
 
-/// The times of the oldest and the newest of some lines.
+/// The time range of a set of lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub min: i64,

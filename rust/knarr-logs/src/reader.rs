@@ -1,7 +1,7 @@
 //! [`Reader`]: the selected lines of all logs, merged by time. The lines of one log keep their order.
 //!
-//! It works in rounds. A round has the lines that were stored when it began, and holds a piece of a block for each log
-//! that has lines at the time it has reached. So its memory does not grow with the store.
+//! It works in rounds. A round covers the lines that were stored when it began. It buffers at most part of a block for
+//! each active log, so its memory does not grow with the store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};

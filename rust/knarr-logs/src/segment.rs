@@ -134,7 +134,7 @@ impl Segment {
         self.end_line.saturating_sub(self.first_line)
     }
 
-    /// The size for retention. An empty segment counts as one page: it cannot be evicted, so others would be instead.
+    /// The size that counts for retention. An empty segment cannot be evicted, so it counts as only one page.
     pub fn disk_bytes(&self) -> u64 {
         if self.line_count() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
     }
@@ -164,14 +164,14 @@ fn read_preamble(file: &File, bytes: &mut Vec<u8>) -> io::Result<Option<u32>> {
     Ok((checksum(version, bytes) == sum).then_some(version))
 }
 
-/// The checksum covers the version, so that a corrupt version is not mistaken for a newer format.
+/// Computes the preamble's checksum. It covers the version, so that corruption is not mistaken for a newer format.
 fn checksum(version: u32, preamble: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(version);
     hasher.update(preamble);
     hasher.finalize()
 }
 
-/// The blocks of an open segment. The file stays the same when the segment is compacted or removed.
+/// Reads the blocks of a segment. Its open file is unaffected if the segment is compacted or removed.
 pub(crate) struct BlockReader {
     pub file: File,
     /// The offset of the next block.

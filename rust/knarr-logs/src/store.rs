@@ -200,7 +200,7 @@ impl Store {
         self.with_collector(|collector| {
             let mut steps = (0..STEPS_PER_TURN).map(|_| {
                 let more = collector.collect_chunk(path, read_mode);
-                // If the disk is too full for this, the next step or the maintenance reports it.
+                // Ignore errors here; the next step or the maintenance reports a full disk.
                 let _ = collector.remove_excess();
                 more
             });

@@ -1,6 +1,6 @@
 //! Follows the files of one log, and joins their records to lines.
 //!
-//! No file stays open. Every read finds its place again by a [`Position`], as the first one after a crash does.
+//! No file stays open. Every read resumes from a [`Position`], just like the first read after a crash.
 
 use std::fs;
 use std::io;
@@ -301,7 +301,7 @@ impl StreamState {
     }
 }
 
-/// A line of at most [`LINE_BYTES_MAX`], which does not end inside a character of UTF-8.
+/// Builds a line, truncated to [`LINE_BYTES_MAX`] at a UTF-8 character boundary.
 fn truncate_line(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
     if text.len() <= LINE_BYTES_MAX {
         return Line { time, stream, truncated: false, text };

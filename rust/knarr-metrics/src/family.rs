@@ -5,7 +5,7 @@ use parking_lot::RwLock;
 /// Beyond this number of series, values are recorded in one series with empty labels.
 const SERIES_MAX: usize = 256;
 
-/// `T` for each combination of `N` label values. It searches a list, because most families have a handful of series.
+/// A metric with one series `T` per combination of `N` label values. Lookup is linear, since series are few.
 pub struct Family<T, const N: usize> {
     names: [&'static str; N],
     create: fn() -> T,

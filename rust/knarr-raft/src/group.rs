@@ -136,7 +136,7 @@ impl Group {
     ///
     /// Errors: [`OpenError`], with file and offset. Nothing is changed then, but a torn batch at the end is cleared.
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<OpenedGroup, OpenError> {
-        // A killed process may have left data that is not durable. Sync it, because everything read here is relied on.
+        // Sync the directory before reading it, because a killed process may have left changes that are not durable.
         disk.sync_dir()?;
         remove_incoming(&*disk)?;
         let identity = identity::read(&*disk)?;
@@ -332,7 +332,7 @@ impl Group {
         self.node.read_index(unique.map(u64::to_le_bytes).concat());
     }
 
-    /// The context of a response, if the request belongs to this incarnation.
+    /// Extracts the context from a ReadIndex response. Returns None if another incarnation sent the request.
     fn own_read_context(&self, unique: &[u8]) -> Option<u64> {
         let (ours, context) = unique.split_last_chunk::<8>()?;
         let is_ours = ours == [self.identity.id.0, self.log.incarnation].map(u64::to_le_bytes).concat();
@@ -448,7 +448,7 @@ impl Group {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             self.persist_membership_commit(ready.committed_entries())?;
-            // A leader sends messages while it writes. A follower's messages confirm what it has written.
+            // Send a leader's messages before the write. A follower's messages confirm the write, so they go later.
             self.send(ready.take_messages(), net)?;
             if !ready.snapshot().is_empty() {
                 self.restore_snapshot(ready.snapshot().get_metadata().clone(), &mut done)?;
@@ -484,8 +484,8 @@ impl Group {
         Ok(done)
     }
 
-    /// Records on disk that a change of members is committed, before anybody learns about it. A removed member
-    /// disappears as soon as it knows; a member that restarted without this record would wait for its vote.
+    /// Persists the commit index of a membership change before other members learn of it. A removed member stops as
+    /// soon as it knows, so a member that restarted without this record would wait forever for its vote.
     fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {
@@ -553,8 +553,8 @@ impl Group {
         }
     }
 
-    /// Passes the committed changes of members to Raft, once it has nothing else to do. A removed leader stops leading
-    /// at that moment, and Raft ends the process if it continued.
+    /// Passes the committed membership changes to Raft once it has no pending work. A removed leader steps down at that
+    /// point, because Raft would otherwise panic.
     fn apply_membership_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             match self.node.apply_conf_change(&change.to_raft()) {

@@ -206,7 +206,7 @@ impl Log {
         ))
     }
 
-    /// The file of a new segment: the spare one if it is large enough. It has its new name durably when this returns.
+    /// Creates the file of a new segment, reusing the spare file if it is large enough. Its name is durable on return.
     fn create_segment_file(disk: &dyn Disk, number: u32, size: u64) -> Result<(Box<dyn File>, u64), DiskError> {
         let name = segment_name(number);
         let spare = match disk.open(SPARE) {
@@ -283,7 +283,7 @@ impl Log {
     pub fn begin_segment(&mut self, hard: StoredHardState) -> Result<Option<u32>, DiskError> {
         if self.offset > 0 {
             match self.roll_segment(0) {
-                // Only this first step may fail safely, because the segment does not exist yet.
+                // Recover from a full disk only while creating the temporary file, before the segment exists.
                 Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW => return Ok(None),
                 rolled => rolled?,
             }

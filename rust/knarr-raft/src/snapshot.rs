@@ -91,7 +91,7 @@ pub fn discard_unfinished(disk: &dyn Disk) -> Result<(), DiskError> {
     remove_leftover(disk, TEMPORARY)
 }
 
-/// Gives a complete and synced file its name as the snapshot at `index`, and removes older ones.
+/// Renames a complete, synced file to become the snapshot at `index`, and removes older snapshots.
 fn publish_snapshot_file(disk: &dyn Disk, file: &str, index: u64) -> Result<(), DiskError> {
     disk.rename(file, &snapshot_file_name(index))?;
     disk.sync_dir()?;

@@ -23,7 +23,7 @@ pub(crate) struct LogTail {
     pub before: (u64, u64),
     /// The newest snapshot on the disk.
     pub snapshot: Option<SnapshotMetadata>,
-    /// A member lags so far behind that it needs a snapshot, and no snapshot reaches up to the entries in memory.
+    /// Set when a lagging member needs a snapshot, and the newest snapshot ends before the entries in memory.
     pub wants_snapshot: Cell<bool>,
 }
 

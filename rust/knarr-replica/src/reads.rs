@@ -23,7 +23,7 @@ impl<R> PendingRead<R> {
 
 /// Reads whose ReadIndex request is in flight.
 struct UnconfirmedBatch<R> {
-    /// A response to this request or a later one confirms the batch, because they were all sent after its reads began.
+    /// The number of the batch's first request. A response to this or any later request confirms the batch.
     first_context: u64,
     sent_at: u64,
     reads: Vec<PendingRead<R>>,

@@ -23,9 +23,8 @@ fn with_old_ids_reserved(founder: &Identity, machine: &Machine) -> Identity {
     founder
 }
 
-/// Makes the directory, which contains a member, the only member of a new group, `founder`. Every entry in its log
-/// counts, committed or not, because a write that was acknowledged by the lost majority may be known here only as
-/// proposed.
+/// Turns the member in this directory into `founder`, the only member of a new group. It applies all log entries, even
+/// uncommitted ones, because the lost majority may have acknowledged them.
 ///
 /// Errors: [`OpenError`]; then the directory is unchanged, or the call can be repeated.
 pub fn recover(
@@ -58,8 +57,8 @@ pub fn recover(
     identity::write(&*disk, founder).map_err(failed)
 }
 
-/// Makes an empty directory the only member of a new group, `founder`, with the state of the snapshot file `name` in
-/// it, which is removed. skipped: for [`Machine::skip_revisions`]; with 0, revisions and history stay.
+/// Creates `founder`, the only member of a new group, from the snapshot file `name` in an otherwise empty directory,
+/// and removes that file. `skipped` is passed to [`Machine::skip_revisions`] unless it is 0.
 ///
 /// Errors: [`OpenError`]: the file is damaged, or a disk error.
 pub fn create_from_snapshot(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> Result<(), OpenError> {

@@ -6,7 +6,7 @@ use crate::HashMap;
 use crate::multiset::{self, Multiset};
 use crate::pod::Pod;
 
-/// (namespace, name)
+/// The namespace and name of a PersistentVolumeClaim.
 pub type ClaimName = (Str, Str);
 /// The CSI driver of a volume, and the volume's name for that driver.
 pub type Attachment = (Str, Str);
@@ -17,7 +17,7 @@ pub struct Attachments {
     claims: HashMap<Str, Multiset<ClaimName>>,
     /// The number of placed pods that use each claim.
     users: Multiset<ClaimName>,
-    /// CSINode: the number of volumes that each driver can attach.
+    /// Each node's attach limit per CSI driver, from its CSINode.
     limits: HashMap<Str, Vec<(Str, i64)>>,
     /// VolumeAttachments by name: (node, volume).
     attached: HashMap<Str, (Str, Str)>,

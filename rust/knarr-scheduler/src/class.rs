@@ -44,7 +44,7 @@ pub struct Class {
     pub preemption_failures: FailureCache,
 }
 
-/// A cached failure stays valid while this version is unchanged.
+/// The version of the state that a cached failure depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateVersion {
     /// Counts changes that may make room for any pod.
@@ -58,7 +58,7 @@ pub struct StateVersion {
 /// What preemption by a pod of the class costs on each node, as computed for one priority.
 #[derive(Debug, Default)]
 pub struct PreemptionCosts {
-    /// The priority, and the version of the budgets.
+    /// The pod priority and the version of the budgets for which the costs were computed.
     made_for: (i64, u64),
     /// For each node: the generation at which the cost was computed, and the cost.
     by_node: Vec<(u32, Option<PreemptionCost>)>,

@@ -32,7 +32,7 @@ use crate::{HashMap, HashSet};
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
-/// Tallies are never dropped as unused until there are more than this.
+/// The number of tallies up to which unused tallies are kept.
 const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.

@@ -181,7 +181,7 @@ impl Volumes {
             if let Some(why) = claim.unusable_reason() {
                 return Err(why);
             }
-            // A claim without a uid was written by hand for a snapshot, and cannot name its owner.
+            // Skip the owner check for a claim without a uid, which was written by hand for a snapshot.
             if used.ephemeral && !claim.id.uid.is_empty() && claim.controller != pod.uid {
                 let pod = &pod.name;
                 return Err(format!(

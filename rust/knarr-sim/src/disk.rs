@@ -108,7 +108,7 @@ impl SimDisk {
         self.inner.lock().fails_at = None;
     }
 
-    /// From now on a sync returns without syncing, a bug that every durability test has to find.
+    /// Makes later syncs do nothing. Every durability test must detect this injected bug.
     pub fn lie_about_syncs(&self) {
         self.inner.lock().lying_sync = true;
     }

@@ -223,8 +223,8 @@ impl Chain {
         }
     }
 
-    /// Whether the version at `index` must be independent: every [`DELTA_CHAIN_MAX`]th one, and one before a deletion.
-    /// This depends on the version's own count, because compaction changes its position in the chain.
+    /// Whether a version must be stored without a delta: every [`DELTA_CHAIN_MAX`]th version, and the last before a
+    /// deletion. It goes by the version number, because compaction changes positions in the chain.
     fn needs_full_copy(record: &Record, next: &Version) -> bool {
         record.version.is_multiple_of(DELTA_CHAIN_MAX as u64) || next.is_deleted()
     }
@@ -326,8 +326,8 @@ fn common_prefix_len<'a>(a: impl Iterator<Item = &'a u8>, b: impl Iterator<Item 
     a.zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Compresses many versions, each with its newer value as dictionary. It refers to that value until it is dropped:
-/// copying and indexing it first, or a new context for each version, would take several times as long.
+/// A reusable zstd context that compresses each version with its successor as the dictionary. It borrows the
+/// dictionaries, because copying them or creating a context per version would be several times slower.
 pub(crate) struct Compressor<'a>(CCtx<'a>);
 
 impl<'a> Compressor<'a> {

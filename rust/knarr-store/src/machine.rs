@@ -349,7 +349,7 @@ impl Machine {
     fn pack_history(&self, space: KeySpace, until: Revision) {
         let lock = self.space(space);
         loop {
-            // Compress between two locks: one for reading the data, one for storing the result.
+            // Compress without holding the lock: take it once to read the data, and again to store the result.
             let (work, end) = {
                 let guard = lock.read();
                 let changes = guard.unpacked_changes(until, MAINTENANCE_STEP);
@@ -427,9 +427,8 @@ impl Machine {
 }
 
 impl ApplyState {
-    /// Records a proposal; false if it was applied before. A new incarnation of a proposer starts from zero. Late
-    /// proposals of an old incarnation, committed after the restart, count as applied: nobody waits for them, and their
-    /// writers were told nothing.
+    /// Records a proposal. Returns false if it was applied before. Each incarnation of a proposer has its own sequence
+    /// numbers. Late proposals of an old incarnation are skipped, which is safe because they were never acknowledged.
     fn record_proposal(&mut self, member: MemberId, incarnation: u64, floor: u64, sequence: u64) -> bool {
         let proposer = self.proposers.entry(member).or_default();
         if incarnation < proposer.incarnation {

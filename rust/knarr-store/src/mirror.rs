@@ -25,7 +25,7 @@ impl Machine {
 
     /// Ends the initial load of the other store's state at `revision`. There is no history before it.
     pub fn finish_load(&self, revision: Revision) {
-        // A mirror has no log, but its snapshots need an index to start one from.
+        // Set an index although a mirror has no log, so that a new log can start from its snapshots.
         self.apply_state.lock().applied = LogIndex(1);
         for space in KeySpace::ALL {
             let mut space = self.space(space).write();

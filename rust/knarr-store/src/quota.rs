@@ -61,8 +61,8 @@ impl Machine {
         if full && txn.then.iter().chain(&txn.otherwise).any(grows) { Err(StoreError::QuotaExceeded) } else { Ok(()) }
     }
 
-    /// The revision up to which to compact if history has more than `bytes_max`: that drops the older half of its
-    /// changes. None also while an earlier compaction has not freed its memory yet.
+    /// Returns the revision to compact to if history exceeds `bytes_max`, chosen to drop the older half of the changes.
+    /// Returns None while an earlier compaction has not freed its memory yet.
     #[must_use]
     pub fn early_compaction_revision(&self, space: KeySpace, bytes_max: usize) -> Option<Revision> {
         let space = self.space(space).read();

@@ -49,7 +49,7 @@ pub fn run_sequentially(count: usize, work: &(dyn Fn(usize) + Sync)) {
     (0..count).for_each(work);
 }
 
-/// A state that is being read as a snapshot. [`Machine::unpin`] ends it.
+/// Keeps a state readable while its snapshot is written. Release it with [`Machine::unpin`].
 #[derive(Debug)]
 pub struct SnapshotPin {
     /// The last entry that the snapshot contains.
@@ -106,7 +106,7 @@ impl Machine {
 
     /// Reads the pinned state and passes it to `emit`, page by page.
     ///
-    /// Errors: those of `emit`, which end it.
+    /// Stops at the first error of `emit`, and returns it.
     pub fn write_pages<E>(&self, pin: &SnapshotPin, mut emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
         emit(compress(&pin.head))?;
         for (space, revision, compacted) in &pin.revisions {
@@ -131,7 +131,7 @@ impl Machine {
         emit(compress(&end))
     }
 
-    /// A page of keys after `from`, and the last key (None: there was none).
+    /// Encodes a page of the keys after `from`. Also returns its last key, or None if no keys were left.
     fn encode_keys_page(
         &self,
         space: KeySpace,
@@ -151,7 +151,7 @@ impl Machine {
         (page, last.cloned())
     }
 
-    /// A page of changes after the `after.1`th one of revision `after.0`.
+    /// Encodes the next page of changes. `after` is a revision and the number of its changes already written.
     fn encode_changes_page(
         &self,
         space: KeySpace,

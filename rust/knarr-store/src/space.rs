@@ -28,7 +28,7 @@ pub(crate) struct Space {
     pub revision: Revision,
     /// Reads at a revision below this are refused. The log decides it, so it is the same on all members.
     pub compacted: Revision,
-    /// History is actually removed up to here; behind `compacted` while a snapshot is being read.
+    /// The revision up to which history has been freed. It lags behind `compacted` while a snapshot is being read.
     pub dropped: Revision,
     /// A snapshot reads at this revision, so everything visible there must stay.
     pub pinned: Option<Revision>,

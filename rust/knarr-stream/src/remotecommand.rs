@@ -47,7 +47,7 @@ pub fn failure_status(message: &str) -> String {
     )
 }
 
-/// A JSON string. Control characters are escaped as RFC 8259 asks.
+/// Quotes text as a JSON string (RFC 8259).
 fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

@@ -27,15 +27,15 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     }
 }
 
-/// The certificate, if it has version 1. That version has no extensions, and rustls cannot parse it.
+/// Parses a certificate if it is X.509 version 1, which rustls cannot parse.
 fn parse_if_version_1(der: &[u8]) -> Option<X509Certificate<'_>> {
     parse(der)
         .ok()
         .filter(|certificate| certificate.version() == X509Version::V1 && certificate.extensions().is_empty())
 }
 
-/// The certificate, if it is marked as a CA, as by `openssl req -x509 -CA`. rustls still has to parse it, because that
-/// rejects unknown critical extensions.
+/// Parses a certificate if it is marked as a CA, as by `openssl req -x509 -CA`. It also runs rustls' parser, to reject
+/// unknown critical extensions.
 fn parse_if_ca<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     ParsedCertificate::try_from(der).ok()?;
     parse(der).ok().filter(|certificate| certificate.is_ca())

@@ -51,7 +51,7 @@ impl Counts {
         &self.slots[1..]
     }
 
-    /// Whether a change that leaves the slots in `same` unchanged has no effect here.
+    /// Whether a change cannot affect these counts. `same` lists the unchanged slots.
     pub fn is_unaffected(&self, same: &[usize]) -> bool {
         same.contains(&OWNERS) && self.slots.iter().all(|slot| same.contains(slot))
     }

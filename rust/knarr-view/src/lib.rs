@@ -8,7 +8,7 @@
 //!                                                       |
 //!   View::apply <---------------------------------------+    interned, indexed; changed keys go to the subscriptions
 //!     |  get, by_uid, owned_by, in_namespace, select, with_field --> Record (one atom per declared field)
-//!     +-> take(subscription) --> keys, each once
+//!     +-> take_changed_keys(subscription) --> keys, each once
 //! ```
 //!
 //! A field is stored as the interned JSON text at its path. Pods of one ReplicaSet share the texts of their labels,

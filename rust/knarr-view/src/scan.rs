@@ -137,7 +137,7 @@ impl<'t> Cursor<'t> {
     }
 }
 
-/// The content of a JSON string given with its quotes; anything else unchanged (a number, `true`).
+/// Unquotes and unescapes a JSON string. Other values, such as numbers, are returned unchanged.
 pub fn text_of(raw: &[u8]) -> Cow<'_, str> {
     match raw {
         [b'"', inner @ .., b'"'] => unescape(inner),

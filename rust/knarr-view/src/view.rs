@@ -268,7 +268,7 @@ impl View {
 
     // ---- changing ----
 
-    /// Starts a list. Objects that it does not contain are removed by `finish`.
+    /// Starts a list. Objects that it does not contain are removed by `finish_list`.
     pub fn begin(&mut self) {
         self.apply_or_defer(PendingStep::BeginList);
     }
@@ -363,7 +363,7 @@ impl View {
         }
     }
 
-    /// Records the revision of a list. Call it after `finish`.
+    /// Records the revision of a list. Call it after `finish_list`.
     pub fn set_revision(&mut self, revision: u64) {
         self.apply_or_defer(PendingStep::SetRevision(revision));
     }

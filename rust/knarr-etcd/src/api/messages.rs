@@ -198,7 +198,7 @@ pub struct WatchRequest {
 pub enum RequestUnion {
     #[prost(message, tag = "1")]
     CreateRequest(WatchCreateRequest),
-    /// Asks for a response without events, whose revision says how far this stream is complete.
+    /// Requests a response without events that reports the revision which the stream has reached.
     #[prost(message, tag = "3")]
     ProgressRequest(()),
 }

@@ -36,7 +36,7 @@ impl Compare {
         Self { result: result.into(), target: target.into(), key, target_union: Some(value), range_end: Bytes::new() }
     }
 
-    /// Holds if `key` was created in `revision`. Revision 0 means that the key does not exist.
+    /// Builds the condition that `key` was created in `revision`. Revision 0 means that the key does not exist.
     pub fn created_at(key: Bytes, revision: u64) -> Self {
         Self::new(key, CompareResult::Equal, CompareTarget::Create, TargetUnion::CreateRevision(revision.cast_signed()))
     }

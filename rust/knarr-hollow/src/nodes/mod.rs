@@ -51,7 +51,7 @@ pub struct NodeOptions {
     /// Whether the other watches skip the existing objects, as if the node had listed them long ago. They are then
     /// opened once all nodes of an `add` are registered.
     pub listed: bool,
-    /// After a failover, a node tries its first master again at a random time between these seconds.
+    /// The minimum and maximum delay in seconds before a node tries its first master again after a failover.
     pub return_seconds: (u64, u64),
 }
 
@@ -176,8 +176,8 @@ impl Nodes {
         self.fleet.stats.samples.take()
     }
 
-    /// Registers nodes first, first + 1 ... `object` is the Node, in JSON. Their watches are opened afterwards, in the
-    /// background. Errors: the first failure; the others continue.
+    /// Registers `count` nodes, numbered from `first`, from the JSON template `object`. Their watches are opened in the
+    /// background. Returns the first failure, which does not stop the other registrations.
     pub fn add(&self, object: Template, first: u32, count: u32) -> impl Future<Output = Result<(), Failure>> + use<> {
         let (fleet, object) = (self.fleet.clone(), Arc::new(object));
         async move {

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use self::shares::{Client, Clients, SlotPool};
 
-/// How many datagrams may wait for their tenant's turn. Those beyond a client's share are dropped, and it retries.
+/// Maximum number of queued UDP queries. Queries beyond a client's share are dropped.
 const QUEUED_MAX: usize = 4096;
 /// How many queries may wait for an upstream server.
 const FORWARDED_MAX: usize = 1536;

@@ -21,7 +21,7 @@ pub(super) struct Client {
 #[derive(Default)]
 pub(super) struct Clients {
     pods: HashMap<IpAddr, Arc<Tenant>>,
-    /// All other addresses are one tenant, because a pod with NET_RAW can make up any number of them.
+    /// The tenant of all unknown addresses. They share it, because a pod with NET_RAW can spoof any number of them.
     others: Arc<Tenant>,
 }
 

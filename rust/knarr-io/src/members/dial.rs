@@ -21,7 +21,7 @@ use super::{Context, TransportEvent};
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// An outage is logged at this number of consecutive failures: after 2 s if they are immediate.
+/// The number of consecutive failures after which an outage is logged. They take at least 2 s.
 const OUTAGE_FAILURES: u64 = 8;
 /// Bytes of a snapshot file per message.
 const PIECE_BYTES: usize = 1 << 20;

@@ -60,8 +60,8 @@ pub struct Options {
     pub address: SocketAddr,
     /// The certificates of the cluster's members; None: no encryption, for a trusted network.
     pub tls: Option<TlsFiles>,
-    /// A certificate and CA for members that have none of `tls` yet. They are used while that certificate's file
-    /// exists.
+    /// The legacy certificate and CA, for peers that have no current certificate yet. They are used only while the
+    /// certificate's file exists.
     pub legacy_tls: Option<TlsFiles>,
     /// The member's identity, as given by a member of the group that it joins; None creates a new group.
     pub invitation: Option<Identity>,
@@ -152,7 +152,7 @@ impl Transport {
     }
 
     fn update_routes(&mut self, membership: &Membership) {
-        // Announce the own address again, because a replayed membership may have had it only temporarily.
+        // Announce this member's address again, because replaying an old membership may have dropped its override.
         self.addresses.announce(self.context.member, &self.context.address);
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {

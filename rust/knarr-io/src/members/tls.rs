@@ -26,7 +26,7 @@ const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
 /// How often a connection that was made with a legacy certificate checks that the file still exists.
 const LEGACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often any other connection checks the file of the CAs.
+/// How often a connection with a current certificate rereads the CA file.
 const CA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// PEM files: the members' CA, this member's certificate and its key.
@@ -190,7 +190,7 @@ impl Credentials {
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
 
-    /// The server side of a new connection.
+    /// Accepts a connection, and performs the TLS handshake if TLS is enabled.
     pub async fn accept(&self, stream: TcpStream) -> std::io::Result<Connection> {
         let Some(current) = &self.current else {
             return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });

@@ -174,8 +174,8 @@ impl ChangeFeed {
 }
 
 impl Cluster for LocalCluster {
-    /// Each page is read in its newest state, because history may be compacted during a long load. `take` passes on
-    /// every change since the first page.
+    /// Reads each page at the latest revision, because history may be compacted during a long load. `take` then
+    /// delivers every change since the first page.
     fn load(&self, each: ObjectHandler<'_>) {
         let store = self.machinery.store().clone();
         let known = store.revision(KeySpace::Cluster);

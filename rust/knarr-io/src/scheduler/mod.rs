@@ -31,7 +31,7 @@ pub use local::{Bind, MissingKind, ServerParts};
 pub use metrics::Metrics;
 use metrics::Recorder;
 
-/// Pods bound by one proposal: enough to share an fsync, but few enough that the first one does not wait long.
+/// Maximum pods bound per proposal. Larger batches share an fsync, but delay the first pod.
 const BATCH: usize = 256;
 /// Maximum number of concurrent writes of Events and conditions. Further writes are dropped.
 const WRITES_MAX: usize = 2048;
@@ -136,7 +136,7 @@ struct Driver {
     clock: Arc<dyn Clock>,
     runtime: Handle,
     stop: Arc<AtomicBool>,
-    /// The last message about a pod without a node: (uid, message) by namespace and name.
+    /// The uid and last failure message of each unschedulable pod, by namespace and name.
     last_failures: HashMap<(Str, Str), (Str, String)>,
     writing: Arc<AtomicUsize>,
     recorder: Recorder,

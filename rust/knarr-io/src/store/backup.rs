@@ -36,7 +36,7 @@ impl LocalStore {
             self.shared.enqueue(|queue| queue.snapshot = true);
             std::thread::sleep(POLL_INTERVAL);
         };
-        // Open the file before a newer one replaces it; it stays readable.
+        // Copy from an open handle, which stays readable if a newer snapshot replaces the file.
         copy_to_new_file(File::open(self.dir.join(newest))?, to)
     }
 
@@ -74,7 +74,7 @@ impl LocalStore {
     }
 }
 
-/// Saves the state of a store that has no files here to a new file with mode 0600, like [`LocalStore::save`].
+/// Like [`LocalStore::save`], but for a store without local files, such as an external etcd.
 ///
 /// Errors: the file exists, or a disk error.
 pub fn save_state(machine: &Machine, to: &Path) -> std::io::Result<()> {

@@ -60,7 +60,7 @@ pub(crate) struct Queue {
     pub history: bool,
     /// A request for a new log segment. The channel receives the segment's number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
-    /// A durable snapshot with its file size, so that the Raft thread can release the log. None: the disk is full.
+    /// A finished snapshot and its file size, which is None if the disk was full.
     pub finished: Option<(Snapshot, SnapshotPin, Option<u64>)>,
 }
 

@@ -112,7 +112,7 @@ pub struct Stats {
 
 /// A durable [`Store`]. Dropping the last reference closes it.
 pub struct LocalStore {
-    /// The group at the start of the log. Joining members need it.
+    /// The group's initial membership, which joining members need.
     pub(crate) founders: Membership,
     pub(crate) dir: PathBuf,
     pub(crate) shared: Arc<Shared>,

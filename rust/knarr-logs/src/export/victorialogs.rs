@@ -24,7 +24,7 @@ use crate::line::{Line, NANOS_PER_SECOND, Source, Stream};
 use crate::reader::{READ_TIME_MAX, Sink};
 use crate::search::Output;
 
-/// The value of `knarr.format`. It also tells these rows from those that others have inserted.
+/// The value of `knarr.format`, which also distinguishes knarr's rows from those of other senders.
 const FORMAT: &str = "1";
 /// Text limit for a line that is also sent in base64 (up to 1.4 MiB). VictoriaLogs silently drops rows over 2 MiB.
 const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;

@@ -73,8 +73,8 @@ fn sort_by_importance(pods: &mut [&Pod]) {
     pods.sort_by_key(|pod| (Reverse(pod.priority), pod.started));
 }
 
-/// Violated budgets, the highest priority, the sum of all priorities, the number of pods, and how long the most
-/// important ones have been running. A lower value is a smaller loss.
+/// The cost of a preemption; lower is better. It compares, in order: violated budgets, the highest victim priority, the
+/// sum of priorities, the number of victims, and the running time of the most important victims.
 pub type PreemptionCost = (usize, i64, i64, usize, Reverse<Option<i64>>);
 
 impl Victims<'_> {

@@ -88,7 +88,7 @@ pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Opti
     rules.existing_anti_affinity.iter().any(over).then_some(Reason::ExistingAntiAffinity)
 }
 
-/// Writes the scores of the nodes: the weights of all pods in their domains, from 0 for the lowest sum to 100.
+/// Scores each node by the summed weights of the matching pods in its domains, normalized to 0..100.
 pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal], scores: &mut Vec<i64>) {
     scores.clear();
     scores.resize(nodes.len(), 0);

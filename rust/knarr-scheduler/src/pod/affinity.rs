@@ -4,7 +4,7 @@ use knarr_value::{LabelSelector, Str, Value};
 
 use super::{LIST_MAX, list_field};
 
-/// The pods that a term is about.
+/// Selects the pods that an affinity term applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PodSelector {
     namespaces: Vec<Str>,

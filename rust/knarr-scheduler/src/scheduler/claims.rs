@@ -38,7 +38,7 @@ impl Failure {
 }
 
 impl Scheduler {
-    /// Reserves volumes for the claims that have none, so that the next pod does not count on the same ones.
+    /// Reserves volumes for the unbound claims, so that later pods cannot choose the same volumes.
     pub(super) fn reserve_volumes(&mut self, unbound: &[ClaimName], at: Ordinal) -> Vec<Reservation> {
         if unbound.is_empty() {
             return Vec::new();

@@ -40,7 +40,7 @@ impl Scheduler {
         self.explanation.take()
     }
 
-    /// Records each node's filter results and scores. Call it right after `place`, before the state changes.
+    /// Records each node's filter results and scores. Call it right after `select_node`, before the state changes.
     pub(super) fn record_explanation(&mut self, request: &Request, found: &Result<Ordinal, String>) {
         let mut feasible = self.scratch.feasible.clone();
         if let (Ok(at), true) = (found, feasible.is_empty()) {

@@ -33,7 +33,7 @@ pub(super) struct Scratch {
 }
 
 impl Scheduler {
-    /// The node for a pod, or the reason why there is none.
+    /// Selects the best node for a pod, or returns why no node fits.
     ///
     /// `first` is the pod's nominated node, which is tried first. `is_cacheable` allows caching a failure for the whole
     /// class: the pod has no nomination or volumes of its own, and must respect all other nominations.
@@ -202,8 +202,8 @@ impl Scheduler {
         of_highest.nth(chosen as usize).map_or(feasible[0], |(at, _)| *at)
     }
 
-    /// All feasible nodes for a pod, with their scores. On a small cluster, `schedule` chooses among these. For
-    /// explanations, and for tests against a plain loop.
+    /// Returns all feasible nodes for a pod, with their scores. Used for explanations, and by tests that compare the
+    /// scheduler with a reference implementation.
     pub fn feasible_and_scores(&mut self, object: &Value) -> Vec<(Str, i64)> {
         let mut pod = Pod::of(object);
         if !pod.node.is_empty() {

@@ -100,7 +100,7 @@ impl Scheduler {
 
     /// Decides which pods to evict for a pod that fits on no node.
     ///
-    /// `own` is the pod's nomination. `request` is None if no node could help. For `is_cacheable`, see `place`.
+    /// `own` is the pod's nomination. `request` is None if no node could help. For `is_cacheable`, see `select_node`.
     pub(super) fn preempt(
         &mut self,
         own: Option<&Nomination>,

@@ -68,8 +68,8 @@ impl Reservation {
 }
 
 impl Volumes {
-    /// Reserves what `choose` finds on the node: the existing volumes first, then those to create. Empty if the node does
-    /// not fit, which is possible only in a profile without VolumeBinding.
+    /// Reserves volumes for the claims on a node: existing volumes first, then those to provision. Returns nothing if
+    /// the node does not fit, which is possible only in a profile without VolumeBinding.
     pub(crate) fn reserve(&mut self, unbound: &[ClaimName], host: Host<'_>) -> Vec<Reservation> {
         let chosen = self.choose(unbound, host).unwrap_or_default();
         let reservation = |(key, volume): (&ClaimName, Option<&Str>)| {

@@ -38,7 +38,7 @@ const SETTLING_MS: u64 = 2_000;
 /// up to five more).
 const CALL_TIMEOUT_MS: u64 = 12_000;
 
-/// A reintroduced bug of a group.
+/// A bug that is injected to check that the group simulation finds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupBug {
     #[default]
