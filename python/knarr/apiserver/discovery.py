@@ -189,12 +189,12 @@ def _aliases(kind: Kind) -> Object:
     return {key: list(names) for key, names in aliases.items() if names}
 
 
-def _subresource_gvk(kind: Kind, sub: Object) -> tuple[str, str, str]:
+def _subresource_gvk(kind: Kind, sub: Object) -> Object:
     """Group and version (empty if they are the parent's) and kind of a subresource's body."""
     group, version = sub.get("group"), sub.get("version")
     if group is None or version is None or (group, version) == (kind["group"], kind["version"]):
         group = version = ""
-    return group, version, sub.get("kind") or kind["kind"]
+    return {"group": group, "version": version, "kind": sub.get("kind") or kind["kind"]}
 
 
 def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object | None:
@@ -214,15 +214,14 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
             out["storageVersionHash"] = storage_version_hash(stored["group"], stored["version"], stored["kind"])
         resources.append(out)
         for sub in _subresources(kind):
-            of_group, of_version, name = _subresource_gvk(kind, sub)
+            gvk = _subresource_gvk(kind, sub)
             entry: Object = {
                 "name": f"{kind['plural']}/{sub['name']}",
                 "singularName": "",
                 "namespaced": kind["namespaced"],
             }
-            if of_version:
-                entry |= {"group": of_group, "version": of_version}
-            resources.append(entry | {"kind": name, "verbs": sorted(sub["verbs"])})
+            entry |= gvk if gvk["version"] else {"kind": gvk["kind"]}
+            resources.append(entry | {"verbs": sorted(sub["verbs"])})
     if not resources:
         return None
     head: Object = {"kind": "APIResourceList"}
@@ -231,25 +230,17 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
     return head | {"groupVersion": group_version(group, version), "resources": resources}
 
 
-def _response_kind(group: str, version: str, kind: str) -> Object:
-    return {"group": group, "version": version, "kind": kind}
-
-
 def _resource_discovery(kind: Kind) -> Object:
     out: Object = {
         "resource": kind["plural"],
-        "responseKind": _response_kind("", "", kind["kind"]),
+        "responseKind": {"group": "", "version": "", "kind": kind["kind"]},
         "scope": "Namespaced" if kind["namespaced"] else "Cluster",
         "singularResource": kind["singular"],
         "verbs": _ordered_verbs(kind),
         **_aliases(kind),
     }
     subs = [
-        {
-            "subresource": sub["name"],
-            "responseKind": _response_kind(*_subresource_gvk(kind, sub)),
-            "verbs": sorted(sub["verbs"]),
-        }
+        {"subresource": sub["name"], "responseKind": _subresource_gvk(kind, sub), "verbs": sorted(sub["verbs"])}
         for sub in _subresources(kind)
     ]
     return out | ({"subresources": subs} if subs else {})

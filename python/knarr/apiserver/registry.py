@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import Any
 
 from knarr import _core
@@ -14,6 +15,7 @@ from knarr.kits.package_files import package_file
 
 # The server's own user and groups, like those of kube-apiserver's loopback client.
 LOOPBACK_USER = ("system:apiserver", ["system:masters", "system:authenticated"])
+_resource_of = itemgetter("group", "version", "plural")
 
 
 class Registry:
@@ -41,14 +43,10 @@ class Registry:
         documents = [kind.encode(self._admission, self._ranges) for kind in kinds]
         hooks = [dict(kind.hooks or {}) for kind in kinds]
         self.machinery.add_kinds(list(zip(documents, hooks, strict=True)))
-        kinds = tuple(kind for kind in kinds if kind.custom is None or kind.custom.served)
-        added = {(kind.group, kind.version, kind.plural) for kind in kinds}
-        others = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) not in added]
-        self.kinds = [
-            *others,
-            *(one for one in map(_summarize, documents) if one.get("custom", {}).get("served", True)),
-        ]
-        self.plurals.update({(kind.group, kind.kind): kind.plural for kind in kinds})
+        served = [each for each in map(_summarize, documents) if each.get("custom", {}).get("served", True)]
+        added = set(map(_resource_of, served))
+        self.kinds = [*(each for each in self.kinds if _resource_of(each) not in added), *served]
+        self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in served})
         self.generation += 1
 
     def restrict_kind(self, group: str, plural: str, verbs: Iterable[str]) -> None:
@@ -60,8 +58,7 @@ class Registry:
 
     def remove_kind(self, group: str, version: str, plural: str) -> None:
         self.machinery.remove_kind(group, version, plural)
-        gone = (group, version, plural)
-        self.kinds = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) != gone]
+        self.kinds = [each for each in self.kinds if _resource_of(each) != (group, version, plural)]
         self.plurals.clear()
         self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in self.kinds})
         self.generation += 1

@@ -149,8 +149,7 @@ def absolute_path(flag: str, path: str) -> str:
 def load(data_dir: str | None) -> Config:
     """The saved settings of a data directory (None: the default one). Raises Refusal if there are none."""
     directory = resolve_data_dir(data_dir)
-    values = saved_settings(directory)
-    if not values:
+    if not saved_settings(directory):
         raise Refusal(
             f"{directory} holds no cluster", "start one with `knarr up`, or name another directory with --data-dir"
         )

@@ -28,6 +28,11 @@ class WriteOptions(TypedDict, total=False):
     on_failure: Event | None
 
 
+def with_kind(resource: Resource, **fields: object) -> Object:
+    """An object with the resource's apiVersion and kind, and these top-level fields."""
+    return {"apiVersion": resource.api_version, "kind": resource.kind, **fields}
+
+
 def patch_object(resource: Resource, row: Row, body: Object, **options: Unpack[WriteOptions]) -> Write:
     return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, **options)
 

@@ -64,7 +64,7 @@ class PluginRunner:
 
         def work(indexes: list[int]) -> PluginResult:
             plugin, asked = self._plugin, [pods[number] for number in indexes]
-            fits = _encode_table(plugin.filter(asked, shown), len(asked), present, len(nodes), _encode_fit)
+            fits = _encode_table(plugin.filter(asked, shown), len(asked), present, len(nodes), bool)
             scores = _encode_table(plugin.score(asked, shown), len(asked), present, len(nodes), _encode_score)
             return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, indexes, fits, scores
 
@@ -114,10 +114,6 @@ class PluginRunner:
         if not results:
             raise _PluginTimeout
         return results[0]
-
-
-def _encode_fit(value: Any) -> int:
-    return 1 if value else 0
 
 
 def _encode_score(value: Any) -> int:

@@ -83,10 +83,8 @@ class Monitor(threading.Thread):
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None
-            self._last_inputs, self._next_check_at = (
-                inputs,
-                time.monotonic() + (_RECHECK_SECONDS if works else self._retry_seconds),
-            )
+            self._last_inputs = inputs
+            self._next_check_at = time.monotonic() + (_RECHECK_SECONDS if works else self._retry_seconds)
             self._retry_seconds = _POLL_SECONDS if works else min(2 * self._retry_seconds, _RETRY_SECONDS_MAX)
         self._write_status(api_service)
 

@@ -25,15 +25,12 @@ class Webhook:
         self._path = urlsplit(self.destination).path or "/"
 
     def write(self, lines: bytes) -> int:
+        body = b"".join((_HEAD, lines[:-1].replace(b"\n", b","), b"]}"))
         try:
-            self._post(lines)
+            self._transport.request(None, "POST", self._path, body, timeout=_TIMEOUT_SECONDS, form="success")
         except ConnectionFailed as error:
             raise OSError(error.message) from None
         except ApiError as error:
             problem = f"the response has the status code {error.code}"
             raise (Rejected if error.code in _REJECTIONS else OSError)(problem) from None
         return len(lines)
-
-    def _post(self, lines: bytes) -> None:
-        body = b"".join((_HEAD, lines[:-1].replace(b"\n", b","), b"]}"))
-        self._transport.request(None, "POST", self._path, body, timeout=_TIMEOUT_SECONDS, form="success")

@@ -62,6 +62,10 @@ def _metadata(namespace: str, name: str, labels: dict[str, str]) -> Object:
     return {"name": name, "namespace": namespace, "labels": labels}
 
 
+def _service(namespace: str, name: str, labels: dict[str, str], spec: Object) -> Object:
+    return {"apiVersion": "v1", "kind": "Service", "metadata": _metadata(namespace, name, labels), "spec": spec}
+
+
 def priority_classes() -> list[Object]:
     """The PriorityClasses of system-critical pods."""
     descriptions = {
@@ -148,16 +152,9 @@ def service_range(services: IPv4Network | IPv6Network) -> Object:
 
 def kubernetes_service(address: str, port: int) -> Object:
     """Service default/kubernetes. It has no selector, because `publish` writes its endpoints."""
-    return {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": _metadata("default", "kubernetes", {"component": "apiserver", "provider": "kubernetes"}),
-        "spec": {
-            "type": "ClusterIP",
-            "clusterIP": address,
-            "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": port}],
-        },
-    }
+    labels = {"component": "apiserver", "provider": "kubernetes"}
+    ports = [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": port}]
+    return _service("default", "kubernetes", labels, {"type": "ClusterIP", "clusterIP": address, "ports": ports})
 
 
 def publish(local: Local, masters: list[str], port: int, members: Iterable[str] = ()) -> None:
@@ -221,18 +218,8 @@ def _json_list(text: str) -> list[Any]:
 def dns_service(address: str) -> Object:
     """Service kube-system/kube-dns. It has no selector, because each node serves DNS at its address."""
     labels = {"k8s-app": "kube-dns", "kubernetes.io/name": "CoreDNS", "kubernetes.io/cluster-service": "true"}
-    return {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": _metadata("kube-system", "kube-dns", labels),
-        "spec": {
-            "clusterIP": address,
-            "ports": [
-                {"name": "dns", "port": 53, "protocol": "UDP"},
-                {"name": "dns-tcp", "port": 53, "protocol": "TCP"},
-            ],
-        },
-    }
+    ports = [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53, "protocol": "TCP"}]
+    return _service("kube-system", "kube-dns", labels, {"clusterIP": address, "ports": ports})
 
 
 def create_missing(local: Local, wanted: Object) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.apiserver.log_search.records import NodeError
 from knarr.apiserver.usage import agent_address, agent_tls, is_hollow
 from knarr.errors import StatusError
@@ -52,8 +52,8 @@ class NodeList:
     def _read(self) -> None:
         began = time.thread_time()
         # Read this master's local state, so that logs can be searched while the cluster has no leader.
-        verb, query = "get" if self._only else "list", {"resourceVersion": "0"}
-        found = self._local.request(verb, "", "v1", "nodes", name=self._only, query=query)
+        verb = "get" if self._only else "list"
+        found = self._local.request(verb, "", "v1", "nodes", name=self._only, query=ANY_REVISION)
         nodes = [found] if self._only else found["items"]
         self.addresses = {node["metadata"]["name"]: agent_address(node) for node in nodes if not is_hollow(node)}
         self._due = time.monotonic() + max(LIST_SECONDS, (time.thread_time() - began) * _LIST_PAUSE_FACTOR)

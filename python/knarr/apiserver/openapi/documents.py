@@ -145,7 +145,7 @@ class Schemas:
         return sorted(found)
 
     def schemas(self, names: Iterable[str]) -> Object:
-        scalars = {name: schema for name, schema in SCALARS.values()}
+        scalars = dict(SCALARS.values())
         return {
             n: self.scalar_schema(n, scalars[n]) if n in scalars else self.type_schema(n)
             for n in self.reachable_types(names)
@@ -248,15 +248,17 @@ def root_types(kinds: Iterable[Kind]) -> Iterator[str]:
 
 @dataclass
 class BuiltInDocuments:
-    """The documents of the built-in kinds, built at their first request. `v2` holds the paths and the definitions
-    without their braces, so that those of custom kinds can be appended."""
+    """The documents of the built-in kinds, built at their first request."""
 
     kinds: Sequence[Kind]
     info: Object
 
+    def _load_schemas(self, version: int) -> Schemas:
+        return Schemas(version, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
+
     @cached_property
     def v3(self) -> dict[str, bytes]:
-        made = Schemas(3, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
+        made = self._load_schemas(3)
         out = {}
         for path, kinds in group_versions(self.kinds).items():
             document = {
@@ -271,11 +273,10 @@ class BuiltInDocuments:
     @cached_property
     def common_schemas(self) -> Object:
         """The v3 schemas that the operations of custom kinds need."""
-        made = Schemas(3, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
-        return made.schemas(COMMON_TYPES)
+        return self._load_schemas(3).schemas(COMMON_TYPES)
 
     def swagger(self) -> Object:
-        made = Schemas(2, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
+        made = self._load_schemas(2)
         return {
             "paths": openapi_paths.paths(2, self.kinds, made.by_name),
             "definitions": made.schemas(root_types(self.kinds)),
@@ -283,8 +284,7 @@ class BuiltInDocuments:
 
     @cached_property
     def v2(self) -> tuple[bytes, bytes]:
-        made = self.swagger()
-        return encode(made["paths"])[1:-1], encode(made["definitions"])[1:-1]
+        return _encode_fragments(self.swagger())
 
     @cached_property
     def v2_protobuf(self) -> bytes:
@@ -310,8 +310,7 @@ class CustomDocuments:
 
     @cached_property
     def v2(self) -> tuple[bytes, bytes]:
-        made = self.build(2)
-        return encode(made["paths"])[1:-1], encode(made["definitions"])[1:-1]
+        return _encode_fragments(self.build(2))
 
     @cached_property
     def v2_protobuf(self) -> bytes:
@@ -392,8 +391,7 @@ class Documents:
 
     @cached_property
     def v2(self) -> bytes:
-        parts = [self.built_in.v2, *(each.v2 for each in self.custom.values())]
-        parts.append((encode(self._remote_v2["paths"])[1:-1], encode(self._remote_v2["definitions"])[1:-1]))
+        parts = [self.built_in.v2, *(each.v2 for each in self.custom.values()), _encode_fragments(self._remote_v2)]
         paths, definitions = (b",".join(part for part in some if part) for some in zip(*parts, strict=True))
         head, tail = encode({"swagger": "2.0", "info": self.info}), {"securityDefinitions": SECURITY}
         end = encode(tail | {"security": [{"BearerToken": []}]})
@@ -421,3 +419,8 @@ class Documents:
 
 def encode(document: Object) -> bytes:
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def _encode_fragments(part: Object) -> tuple[bytes, bytes]:
+    """The paths and the definitions in JSON, without their braces, so that several parts can be joined."""
+    return encode(part["paths"])[1:-1], encode(part["definitions"])[1:-1]

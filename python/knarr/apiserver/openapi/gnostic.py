@@ -156,28 +156,19 @@ def _encode_parameter(value: Any) -> bytes:
     return encode_delimited(1, parameter)
 
 
-def _encode_responses(value: Any) -> bytes:
-    return b"".join(
-        encode_delimited(1, _named_value(code, encode_delimited(1, encode_message("Response", r))))
-        for code, r in value.items()
-    )
-
-
-def _encode_security_requirement(value: Any) -> bytes:
-    return b"".join(
-        encode_delimited(1, _named_value(n, b"".join(encode_string(1, s) for s in scopes)))
-        for n, scopes in value.items()
-    )
+def _encode_map(field: int, form: str, values: Mapping[str, Any]) -> bytes:
+    entries = (_named_value(name, encode_message(form, each)) for name, each in values.items())
+    return b"".join(encode_delimited(field, entry) for entry in entries)
 
 
 CUSTOM_ENCODERS: Mapping[str, Encode] = {
     "any": _encode_any,
     "Parameter": _encode_parameter,
-    "Responses": _encode_responses,
-    "SecurityRequirement": _encode_security_requirement,
-    "Paths": lambda value: b"".join(
-        encode_delimited(2, _named_value(path, encode_message("PathItem", item))) for path, item in value.items()
-    ),
+    "Responses": lambda value: _encode_map(1, "ResponseValue", value),
+    "ResponseValue": lambda value: encode_delimited(1, encode_message("Response", value)),
+    "SecurityRequirement": lambda value: _encode_map(1, "StringArray", value),
+    "StringArray": lambda value: b"".join(encode_string(1, each) for each in value),
+    "Paths": lambda value: _encode_map(2, "PathItem", value),
     "Security": lambda value: encode_delimited(2, encode_message("ApiKey", value)),
     "SchemaItem": lambda value: encode_delimited(1, encode_message("Schema", value)),
     "AdditionalProperties": lambda value: (
@@ -200,9 +191,7 @@ def _encode_field(number: int, form: str, value: Any) -> bytes:
     if form == "double":
         return encode_varint(number << 3 | 1) + struct.pack("<d", value)
     if form.startswith("map:"):
-        inner = form.removeprefix("map:")
-        entries = (_named_value(name, encode_message(inner, each)) for name, each in value.items())
-        return encode_delimited(number, b"".join(encode_delimited(1, entry) for entry in entries))
+        return encode_delimited(number, _encode_map(1, form.removeprefix("map:"), value))
     return encode_delimited(number, encode_message(form, value))
 
 

@@ -7,7 +7,6 @@ from knarr.apiserver.http import Request, Response, answer
 
 
 def get_audit_backends(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/audit"""
     return answer(request, {"backends": [backend.status() for backend in context.audit_backends]}, protobuf=False)
 
 

@@ -25,7 +25,6 @@ _COLUMNS: Final = {
 
 
 def list_statuses(context: RouteContext, request: Request) -> Response:
-    """GET /api/v1/componentstatuses"""
     labels, fields = (request.query.get(name, "") for name in ("labelSelector", "fieldSelector"))
     try:
         items = [
@@ -41,7 +40,6 @@ def list_statuses(context: RouteContext, request: Request) -> Response:
 
 
 def get_status(context: RouteContext, request: Request) -> Response:
-    """GET /api/v1/componentstatuses/{name}"""
     found = _statuses(context).get(request.params["name"])
     if found is None:
         raise StatusError.not_found("", "componentstatus", request.params["name"])

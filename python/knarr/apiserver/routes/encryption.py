@@ -5,16 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.encryption.manager import EncryptionManager
 from knarr.apiserver.http import Request, Response, answer
 from knarr.errors import Conflict, StatusError
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.encryption.manager import EncryptionManager
 
 PATH = "/knarr/v1/encryption"
 
@@ -33,19 +30,16 @@ def encryption_manager(context: RouteContext) -> Iterator[EncryptionManager]:
 
 
 def status(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/encryption"""
     with encryption_manager(context) as encryption:
         return answer(request, encryption.status(), protobuf=False)
 
 
 def enable(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/encryption/enable"""
     with encryption_manager(context) as encryption:
         return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
 
 
 def rotate(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/encryption/rotate"""
     with encryption_manager(context) as encryption:
         return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
 

@@ -53,7 +53,6 @@ LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may
 
 
 def join(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/join"""
     body = request.object("knarr.dev/v1", "Join")
     if body.get("settingsOnly"):
         for_masters = {"security": dict(context.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
@@ -119,7 +118,6 @@ def requires_raft_ca(standing: Mapping[str, Any]) -> bool:
 
 
 def renew(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/certificates"""
     body = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")

@@ -7,7 +7,6 @@ from knarr.apiserver.http import Request, Response, answer
 
 
 def get_providers(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/login"""
     found = [{"issuer": issuer, "keys": keys, "error": error} for issuer, keys, error in context.gateway.providers()]
     return answer(request, {"providers": found})
 

@@ -9,7 +9,6 @@ from knarr.logs.query import SEARCH_PATH, LogQuery
 
 
 def search(context: RouteContext, request: Request) -> StreamedResponse:
-    """GET /knarr/v1/logs"""
     try:
         query = LogQuery.parse(request.query_pairs)
     except ValueError as error:

@@ -23,7 +23,6 @@ ELECTION_SECONDS_MAX = 20.0
 
 
 def list_members(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/members"""
     cluster, members = context.store.members()
     stats = context.store.stats()
     live_bytes = sum(each["live_bytes"] for each in stats.values() if isinstance(each, dict))

@@ -28,13 +28,11 @@ _NODES_READ_SINGLY_MAX: Final = 1000
 
 
 def list_nodes(context: RouteContext, request: Request) -> Response:
-    """GET .../nodes"""
     listed = context.local.request("list", "", "v1", "nodes", query=_selector_params(request))["items"]
     return _list_response(request, "NodeMetricsList", _node_metrics(context, listed))
 
 
 def get_node(context: RouteContext, request: Request) -> Response:
-    """GET .../nodes/{name}"""
     name = request.params["name"]
     found = next(_node_metrics(context, [context.local.request("get", "", "v1", "nodes", name=name)]), None)
     return _object_response(request, "NodeMetrics", "nodes", name, found)
@@ -48,7 +46,6 @@ def list_pods(context: RouteContext, request: Request) -> Response:
 
 
 def get_pod(context: RouteContext, request: Request) -> Response:
-    """GET .../namespaces/{namespace}/pods/{name}"""
     namespace, name = request.params["namespace"], request.params["name"]
     found = next(_pod_metrics(context, get_running(context.local, namespace, name)), None)
     return _object_response(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
@@ -69,9 +66,8 @@ def _node_metrics(context: RouteContext, listed: list[Object]) -> Iterator[Objec
     for each in listed:
         name = each["metadata"]["name"]
         if name in hollow_usages:
-            total = ResourceUsage(
-                sum(use.cpu for use in hollow_usages[name]), sum(use.memory for use in hollow_usages[name])
-            )
+            uses = hollow_usages[name]
+            total = ResourceUsage(sum(use.cpu for use in uses), sum(use.memory for use in uses))
             yield _common_fields(each["metadata"]) | {"usage": _format_usage(total)}
         elif name in used and (use := used[name].node) is not None:
             yield _common_fields(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}

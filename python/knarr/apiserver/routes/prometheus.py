@@ -8,7 +8,6 @@ from knarr.kits.prometheus import CONTENT_TYPE
 
 
 def scrape(context: RouteContext, request: Request) -> Response:
-    """GET /metrics"""
     context.refresh_metrics()
     return Response(200, context.gateway.metrics().encode(), CONTENT_TYPE)
 

@@ -7,7 +7,6 @@ from knarr.apiserver.http import Request, Response, answer
 
 
 def get_fingerprints(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/security"""
     return answer(request, {"fingerprints": dict(context.security_fingerprints)}, protobuf=False)
 
 

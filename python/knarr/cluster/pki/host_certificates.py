@@ -22,7 +22,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
@@ -146,7 +145,7 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
     now = datetime.datetime.now(datetime.UTC)
     made = self_signed("kubernetes", new_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
     write_private(key, pem_of_key(new_key))
-    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
+    write_private(certificate, pem_of(made).encode())
     return made, new_key
 
 
@@ -208,7 +207,7 @@ def ensure_certificate(
     made = sign(spec, new_key.public_key(), authority, authority_key)
     # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
     write_private(key, pem_of_key(new_key, sec1=spec.file == "admin"))
-    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
+    write_private(certificate, pem_of(made).encode())
 
 
 def is_current(

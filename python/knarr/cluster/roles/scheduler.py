@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import socket
 import uuid
 
@@ -12,7 +11,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, connect
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
-from knarr.controllers.runtime.lease import Election, LostLease, lead
+from knarr.controllers.runtime.lease import Election, LostLease, lead, stop_on_signals
 from knarr.files.scheduler_file import create_with_config
 
 
@@ -32,9 +31,7 @@ async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) 
     """Raises ValueError for a wrong configuration."""
     client = HttpClient(connect(kubeconfig), user_agent="knarr-scheduler")
     scheduler = create_with_config(configuration, lambda text: RemoteScheduler(client.transport, text))
-    stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    stop = stop_on_signals()
 
     async def work() -> None:
         scheduler.lead(True)

@@ -142,7 +142,7 @@ class Supervisor:
         own_cgroup_only: also stop those outside this unit, which lack its limits and end with their login session.
         """
         state = read_state(self.config)
-        same = state.get("config") == fingerprint(self.config)
+        same = state.get("config") == repr(self.config)
         for name, role in reversed(self.roles.items()):
             entry = state.get("roles", {}).get(name)
             process = Process.from_json(entry)
@@ -488,7 +488,7 @@ class Supervisor:
             "supervisor": me.to_json() if me else None,
             "version": str(BUILD),
             "announced": self.announced,
-            "config": fingerprint(self.config),
+            "config": repr(self.config),
             "server": self.config.server_url,
             "roles": {
                 name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts, "version": role.version}
@@ -503,11 +503,6 @@ class Supervisor:
                 raise
             # the processes continue; those that are not in the file are found by their command line
             log.warning("state.json cannot be written", extra={"error": str(cause)})
-
-
-def fingerprint(config: Config) -> str:
-    """The settings with which a role must have been started to be adopted."""
-    return repr(config)
 
 
 def open_private(path: str, flags: int) -> int:

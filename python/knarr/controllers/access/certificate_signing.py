@@ -19,7 +19,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
@@ -67,7 +67,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _awaits_signature(found: Request) -> bool:
-    approved = (condition(found.conditions, "Approved") or {}).get("status") == "True"
+    approved = condition_status(found.conditions, "Approved") == "True"
     closed = found.certificate or condition(found.conditions, "Denied") or condition(found.conditions, "Failed")
     return approved and not closed and found.spec["signerName"] in _SIGNERS
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Annotated, NamedTuple
 
 from knarr.client.resources import NAMESPACES, SERVICE_ACCOUNTS
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
@@ -21,20 +21,13 @@ class Namespace(NamedTuple):
     phase: Annotated[str | None, "status.phase"]
 
 
-class ServiceAccount(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-
-
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a Namespace."""
     plan = Plan()
     namespace = views[Namespace].get("", split(key)[1])
     if namespace is None or namespace.phase == "Terminating":
         return plan
-    if views[ServiceAccount].get(namespace.name, "default") is None:
+    if views[Identity].get(namespace.name, "default") is None:
         body = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
         plan.writes.append(Write("create", SERVICE_ACCOUNTS, namespace.name, body=body, exists_ok=True))
     return plan
@@ -45,7 +38,7 @@ CONTROLLER = Controller(
     account="service-account-controller",
     watches=(
         Watch(NAMESPACES, Namespace, (Itself(),)),
-        Watch(SERVICE_ACCOUNTS, ServiceAccount, (ItsNamespace(),)),
+        Watch(SERVICE_ACCOUNTS, Identity, (ItsNamespace(),)),
     ),
     writes=(Writes(SERVICE_ACCOUNTS, ("create",)),),
     reconcile=reconcile,

@@ -104,11 +104,8 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             dangling.append(owner)
             if owner.get("uid") != gone:
                 namespace = row.namespace if where[0].namespaced else ""
-                checks.append(
-                    Write(
-                        "absent", where[0], namespace, owner.get("name", ""), uid=owner.get("uid", ""), missing_ok=True
-                    )
-                )
+                name, uid = owner.get("name", ""), owner.get("uid", "")
+                checks.append(Write("absent", where[0], namespace, name, uid=uid, missing_ok=True))
         elif live.deleted is not None and _FOREGROUND in (live.finalizers or []):
             waiting.append(owner)
         else:
@@ -200,26 +197,26 @@ def _orphan_dependents(views: Views, plan: Plan, found: GraphNode) -> None:
 
 
 def _remove_owners(found: GraphNode, uids: set[str], group: int) -> Write:
-    """Remove owner references. A JSON merge patch works for every kind; the revision makes sure that the references are
-    current."""
-    resource, row = found
-    kept = [owner for owner in row.owners or [] if owner.get("uid") not in uids]
-    body = {"metadata": {"ownerReferences": kept or None}}
-    return patch_object(resource, row, body, revision=row.revision, missing_ok=True, group=group)
+    kept = [owner for owner in found.row.owners or [] if owner.get("uid") not in uids]
+    return _patch_metadata(found, group, ownerReferences=kept or None)
 
 
 def _unblock_owners(found: GraphNode) -> Write:
     """Keep the owner references, but do not let owners wait for this object."""
-    resource, row = found
-    body = {"metadata": {"ownerReferences": [owner | {"blockOwnerDeletion": False} for owner in row.owners or []]}}
-    return patch_object(resource, row, body, revision=row.revision, missing_ok=True, group=1)
+    owners = [owner | {"blockOwnerDeletion": False} for owner in found.row.owners or []]
+    return _patch_metadata(found, group=1, ownerReferences=owners)
 
 
 def _remove_finalizer(found: GraphNode, finalizer: str) -> Write:
+    return _patch_metadata(
+        found, group=2, finalizers=[name for name in found.row.finalizers or [] if name != finalizer]
+    )
+
+
+def _patch_metadata(found: GraphNode, group: int, **fields: object) -> Write:
+    """A merge patch, which works for every kind. It replaces whole lists, so it is conditional on the revision."""
     resource, row = found
-    kept = [name for name in row.finalizers or [] if name != finalizer]
-    body = {"metadata": {"finalizers": kept}}
-    return patch_object(resource, row, body, revision=row.revision, group=2, missing_ok=True)
+    return patch_object(resource, row, {"metadata": fields}, revision=row.revision, missing_ok=True, group=group)
 
 
 def _delete(found: GraphNode, policy: str, group: int) -> Write:

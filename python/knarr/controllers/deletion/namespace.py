@@ -15,9 +15,9 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
-from knarr.controllers._plans import patch_status
+from knarr.controllers._plans import delete_object, patch_status, with_kind
 from knarr.controllers.runtime.declare import ApiService, Controller, Meta, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, parse_time
@@ -72,10 +72,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         waiting = [row for row in rows if row.deleted is None]
         undeleted += len(waiting)
         if resource in views.catalog.singly_deleted:
-            content += [
-                Write("delete", resource, found.name, row.name, uid=row.uid, group=1, missing_ok=True)
-                for row in waiting
-            ]
+            content += [delete_object(resource, row, group=1) for row in waiting]
         elif waiting:
             content.append(Write("deletecollection", resource, found.name, group=1))
     empty, errors = _confirm_empty(views, found.name) if not remaining and _is_catalog_complete(views) else (False, "")
@@ -96,12 +93,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if resource.namespaced:
             plan.writes.append(Write("deletecollection", resource, found.name, group=1))
     left = [name for name in found.finalizers or [] if name != "kubernetes"]
-    final: Object = {
-        "apiVersion": "v1",
-        "kind": "Namespace",
-        "metadata": {"name": found.name, "uid": found.uid},
-        "spec": {"finalizers": left},
-    }
+    final = with_kind(NAMESPACES, metadata={"name": found.name, "uid": found.uid}, spec={"finalizers": left})
     plan.writes.append(
         Write("update", NAMESPACES, "", found.name, final, "finalize", uid=found.uid, group=2, missing_ok=True)
     )
@@ -125,14 +117,9 @@ def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
 def _is_catalog_complete(views: Views) -> bool:
     """Whether the catalog has all kinds, also those that were defined or registered a moment ago."""
     known = {resource.group_resource for resource in (*views.catalog.entries, *views.catalog.unseen)}
-    served = (row.name for row in views[Definition].all() if _is_established(row))
+    served = (row.name for row in views[Definition].all() if condition_status(row.conditions, "Established") == "True")
     aggregated = {row.uid for row in views[ApiService].all() if row.service}
     return views.catalog.complete and aggregated <= views.catalog.api_services and known.issuperset(served)
-
-
-def _is_established(row: Definition) -> bool:
-    found = condition(row.conditions, "Established")
-    return found is not None and found.get("status") == "True"
 
 
 def _poll_delay(found: Namespace, now: datetime) -> float:

@@ -25,7 +25,7 @@ from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
@@ -124,7 +124,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if node is None:
         seen.pop(key, None)
         return plan
-    state = _ready_status(node)
+    state = condition_status(node.conditions, "Ready")
     left = _grace_left(views, node, seen, key, now)
     plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
@@ -150,7 +150,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 def _mark_unknown(node: Node, now: datetime) -> Write:
     event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
     body = {"status": {"conditions": _unknown_conditions(node, now)}}
-    on_success = event if _ready_status(node) == "True" else None
+    on_success = event if condition_status(node.conditions, "Ready") == "True" else None
     return patch_status(
         NODES, node, body, patch_type="strategic", revision=node.revision, missing_ok=True, on_success=on_success
     )
@@ -182,11 +182,6 @@ def _zone(node: Node | ZoneMember) -> str:
     return f"{region or ''}/{zone or ''}"
 
 
-def _ready_status(node: Node) -> str | None:
-    """The status of the condition Ready."""
-    return (condition(node.conditions, "Ready") or {}).get("status")
-
-
 def _grace_seconds(views: Views) -> float:
     return float(views.settings.get("node_grace_seconds", _GRACE))
 
@@ -197,9 +192,8 @@ def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str,
     lease = views[Lease].get("kube-node-lease", node.name)
     ready = condition(node.conditions, "Ready") or {}
     before = seen[key] if key in seen and seen[key].uid == node.uid else None
-    renewed = (
-        lease.renewed if lease else before.heartbeats[0] if before else None
-    )  # losing the Lease is no sign of life
+    # A deleted Lease does not count as a heartbeat.
+    renewed = lease.renewed if lease else before.heartbeats[0] if before else None
     heartbeats = (renewed, ready.get("lastHeartbeatTime"))
     if before is None:
         at = now if ready or lease else time_or_none(node.created) or now
@@ -254,13 +248,12 @@ def _desired_taints(node: Node, now: datetime, *, evict: bool) -> list[Object] |
     def add_taint(key: str, effect: str) -> None:
         wanted[(key, effect)] = {"key": key, "effect": effect}
 
-    state = _ready_status(node)
+    state = condition_status(node.conditions, "Ready")
     if state in ("False", "Unknown"):
         for effect in ("NoSchedule", "NoExecute") if evict else ("NoSchedule",):
             add_taint(_NOT_READY if state == "False" else _UNREACHABLE, effect)
     for kind, key in _BY_CONDITION.items():
-        found = condition(node.conditions, kind)
-        if found is not None and found.get("status") == "True":
+        if condition_status(node.conditions, kind) == "True":
             add_taint(key, "NoSchedule")
     if (condition(node.conditions, "DiskPressure") or {}).get("reason") == "NamespaceBeyondShare":
         add_taint(*_DISK_LOW_TAINT)

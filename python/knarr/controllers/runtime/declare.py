@@ -49,62 +49,43 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """A kind that a controller reads.
-
-    row: the NamedTuple.
-    wakes: which keys its changes wake (wakes.py); without any, it is only read.
-    indexes: paths for `with_field`.
-    labels: whether selectors are used.
-    counts: classes like `Alike`.
-    """
+    """A kind that a controller reads."""
 
     resource: Resource
-    row: type[Any]
-    wakes: tuple[Wakes, ...] = ()
-    indexes: tuple[str, ...] = ()
-    labels: bool = False
-    counts: tuple[type[Any], ...] = ()
+    row: type[Any]  # The row class, which declares the fields.
+    wakes: tuple[Wakes, ...] = ()  # The keys that a change wakes. Without any, the kind is only read.
+    indexes: tuple[str, ...] = ()  # The paths that `with_field` can look up.
+    labels: bool = False  # Whether to index labels, which selectors need.
+    counts: tuple[type[Any], ...] = ()  # Classes that count groups of objects, like `Alike` above.
 
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """What a controller writes: verbs on a resource (or `pods/status`), and the fields that belong to this
-    controller alone. The fields are needed for kinds that several controllers write, but not for objects that it
-    creates itself."""
+    """The verbs that a controller uses on a resource or a subresource."""
 
     resource: Resource
     verbs: tuple[str, ...]
     subresource: str = ""
-    fields: tuple[str, ...] = ()
+    fields: tuple[str, ...] = ()  # The fields that only this controller writes, if others write the kind too.
 
 
 @dataclass(frozen=True, slots=True)
 class Controller:
-    """The declaration of a controller.
+    """The declaration of a controller."""
 
-    name: like kube-controller-manager's, without "-controller" if that has it too.
-    account: its ServiceAccount in kube-system.
-    reconcile: a pure function, or a coroutine function if it has effects outside the cluster.
-    workers: how many keys are processed at once.
-    catalog: it reads the metadata of every resource, and may write any of them.
-    source: the source of its Events; by default its account.
-    ownership: its keys are the uids of objects whose owners are missing or being deleted, and of objects with
-        dependents that are being deleted or have disappeared.
-    initial: keys that are queued at the start, for work that no change causes.
-    extra_rules: RBAC beyond the declared writes and reads.
-    """
-
-    name: str
-    account: str
+    name: str  # As in kube-controller-manager, without the suffix "-controller".
+    account: str  # Its ServiceAccount in kube-system.
     watches: tuple[Watch, ...]
     writes: tuple[Writes, ...]
+    # A pure function, or a coroutine function if it has effects outside the cluster.
     reconcile: Callable[[Views, str, datetime], Plan | Awaitable[Plan]]
-    workers: int = 5
-    catalog: bool = False
-    source: str = ""
-    ownership: bool = False
-    initial: tuple[str, ...] = ()
-    extra_rules: tuple[dict[str, list[str]], ...] = field(default=())
+    workers: int = 5  # How many keys are processed at once.
+    catalog: bool = False  # Whether it reads the metadata of every resource, and may write any of them.
+    source: str = ""  # The source of its Events; by default its account.
+    ownership: bool = False  # Whether its keys are the uids of owners and dependents that need garbage collection.
+    initial: tuple[str, ...] = ()  # The keys that are queued at the start, for work that no change causes.
+    # RBAC rules beyond the declared reads and writes.
+    extra_rules: tuple[dict[str, list[str]], ...] = ()
 
 
 class Lens(Protocol[R]):

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import signal
+import threading
 import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +33,14 @@ _RETRY: Final = 2.0  # seconds
 
 class LostLease(Exception):
     """Somebody else holds the Lease, or it could not be renewed in time: stop at once."""
+
+
+def stop_on_signals() -> asyncio.Event:
+    stop = asyncio.Event()
+    if threading.current_thread() is threading.main_thread():  # no other thread gets signals
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    return stop
 
 
 async def lead(election: Election | None, stop: asyncio.Event, work: Callable[[], Coroutine[Any, Any, None]]) -> None:

@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import signal
 import socket
-import threading
 import uuid
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
@@ -27,7 +25,7 @@ from knarr.controllers import load
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind, subscribe, union
 from knarr.controllers.runtime.leadership import HEADER, Leadership
-from knarr.controllers.runtime.lease import Election, lead
+from knarr.controllers.runtime.lease import Election, lead, stop_on_signals
 from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
 from knarr.controllers.runtime.shares import Shares
@@ -44,33 +42,20 @@ _LEASE: Final = "knarr-controllers"
 )
 @dataclass(slots=True)
 class RunConfig:
-    """The configuration of the controllers' process.
+    """The configuration of the controllers' process."""
 
-    kubeconfig: a file; None: like kubectl.
-    servers: used instead of the kubeconfig's server.
-    root_ca: the file with the cluster's CA for kube-root-ca.crt (None: that controller does not run).
-    controllers: names, None for all.
-    leader_elect: acquire a Lease first.
-    beside_server: the server is a knarr master on this machine; act only while it leads.
-    on_ready: called once, when every list is complete.
-    own_accounts: use a ServiceAccount for each controller, otherwise the process's own user.
-    settings: grace periods etc., see the controllers.
-    metrics_port: serves /metrics on loopback.
-    metrics_socket: serves them to the API server on this machine.
-    """
-
-    kubeconfig: str | os.PathLike[str] | None = None
-    servers: tuple[str, ...] = ()
-    root_ca: str | os.PathLike[str] | None = None
-    controllers: tuple[str | Controller, ...] | None = None
-    leader_elect: bool = False
-    beside_server: bool = False
-    lease: str = _LEASE  # its name
-    on_ready: Callable[[], None] | None = None
-    own_accounts: bool = True
-    metrics_port: int = 0
-    settings: dict[str, Any] = field(default_factory=dict)
-    metrics_socket: Path | None = None
+    kubeconfig: str | os.PathLike[str] | None = None  # By default, the file that kubectl would use.
+    servers: tuple[str, ...] = ()  # These replace the kubeconfig's server.
+    root_ca: str | os.PathLike[str] | None = None  # The CA file for kube-root-ca.crt, which is not written without it.
+    controllers: tuple[str | Controller, ...] | None = None  # By default, all built-in controllers.
+    leader_elect: bool = False  # Whether to acquire a Lease before acting.
+    beside_server: bool = False  # Whether to act only while the knarr master on this machine leads.
+    lease: str = _LEASE  # The name of the Lease for `leader_elect`.
+    on_ready: Callable[[], None] | None = None  # Called once, when all watched kinds have been listed.
+    own_accounts: bool = True  # Whether each controller uses its ServiceAccount instead of the process's user.
+    metrics_port: int = 0  # The loopback port for /metrics; 0 for none.
+    settings: dict[str, Any] = field(default_factory=dict)  # Controllers read these as `views.settings`.
+    metrics_socket: Path | None = None  # The socket at which the local API server reads the metrics.
 
 
 def run(config: RunConfig) -> None:
@@ -82,7 +67,7 @@ def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, A
     """Like `run`, but restarts whenever the coroutine from `configure` returns, calling `configure` again."""
 
     async def serve_each() -> None:
-        stop = _stop_on_signals()
+        stop = stop_on_signals()
         while not stop.is_set():
             config, outdated = configure()
             await _run_until(outdated, serve(config, stop))
@@ -99,21 +84,13 @@ def _run(work: Coroutine[Any, Any, None]) -> None:
         uvloop.run(work)
 
 
-def _stop_on_signals() -> asyncio.Event:
-    stop = asyncio.Event()
-    if threading.current_thread() is threading.main_thread():  # no other thread gets signals
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    return stop
-
-
 async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
     """`run` inside an event loop, with `stop` instead of signals."""
     connection = connect(config.kubeconfig)
     if config.servers:
         connection = connection.with_servers(*config.servers)
     if stop is None:
-        stop = _stop_on_signals()
+        stop = stop_on_signals()
     async with HttpClient(connection, user_agent="knarr-controllers") as client:
         if not config.leader_elect:
             return await lead(None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True))

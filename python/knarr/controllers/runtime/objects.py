@@ -63,6 +63,10 @@ def condition(conditions: Iterable[Object] | None, kind: str) -> Object | None:
     return next((found for found in conditions or () if found.get("type") == kind), None)
 
 
+def condition_status(conditions: Iterable[Object] | None, kind: str) -> str | None:
+    return (condition(conditions, kind) or {}).get("status")
+
+
 def with_condition(conditions: list[Object], new: Object) -> list[Object]:
     """The list with one condition set, like Kubernetes' Set...Condition: unchanged if status and reason are the same,
     and with the old transition time if the status is the same."""

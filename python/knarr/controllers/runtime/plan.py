@@ -22,14 +22,8 @@ Verb = Literal["create", "update", "patch", "delete", "deletecollection", "absen
 class Write:
     """One request.
 
-    group: writes of one group are sent concurrently; after a failure, later groups are skipped (slow start uses
-        groups of 1, 2, 4, ...).
-    uid, revision: preconditions ("" and 0: none).
-    missing_ok: 404 counts as success (deletes).
-    exists_ok: AlreadyExists counts as success (creates). `absent` writes nothing: it asks the server whether the
-        object with this uid is really gone, and fails with a conflict if it is not. It is used for decisions on
-        objects that no view has seen yet.
-    on_success, on_failure: events.
+    The verb `absent` writes nothing. It fails with a conflict if the server still has the object with this uid, which
+    guards decisions about objects that no view has seen yet.
     """
 
     verb: Verb
@@ -39,41 +33,31 @@ class Write:
     body: Any = None
     subresource: str = ""
     patch_type: PatchType = "merge"
-    uid: str = ""
-    revision: int = 0
+    uid: str = ""  # A precondition, unless it is empty.
+    revision: int = 0  # A precondition, unless it is 0.
     propagation: str = ""
     grace_period: int | None = None
-    group: int = 0
-    missing_ok: bool = False
-    exists_ok: bool = False
+    group: int = 0  # The writes of a group are sent concurrently. After a failure, later groups are skipped.
+    missing_ok: bool = False  # NotFound counts as success.
+    exists_ok: bool = False  # AlreadyExists counts as success.
     on_success: Event | None = None
     on_failure: Event | None = None
 
 
 @dataclass(slots=True)
 class Plan:
-    """The result of one reconcile.
-
-    requeue_after: seconds until the key is reconciled again even if nothing changes; None: only after a change.
-    failed: called with the error of a failed write, returns what to write then (a status condition).
-    report: what was considered, and what the plan waits for.
-    """
+    """The result of one reconcile."""
 
     writes: list[Write] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
-    requeue_after: float | None = None
-    report: list[str] = field(default_factory=list)
-    failed: Callable[[str], list[Write]] | None = None
+    requeue_after: float | None = None  # Seconds until the key is reconciled again, even if nothing changes.
+    report: list[str] = field(default_factory=list)  # Explains the decision, and what the plan waits for.
+    failed: Callable[[str], list[Write]] | None = None  # Gets a failed write's error, and returns follow-up writes.
 
 
 def slow_start(count: int) -> list[int]:
     """The group for each of `count` writes: 1, 2, 4, ... at a time, so that an exhausted quota refuses only a few."""
-    groups: list[int] = []
-    size, group = 1, 0
-    while len(groups) < count:
-        groups.extend([group] * min(size, count - len(groups)))
-        size, group = size * 2, group + 1
-    return groups
+    return [number.bit_length() - 1 for number in range(1, count + 1)]
 
 
 def reference(resource: Resource, namespace: str, name: str, uid: str) -> Object:

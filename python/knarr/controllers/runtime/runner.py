@@ -221,7 +221,7 @@ class Runner:
     async def record(self, event: Event) -> None:
         """Record an Event that belongs to no plan."""
         try:
-            self._client = self._client or await self._connect()
+            await self._connect()
         except ApiError as error:
             _log.info("event not recorded", extra={"reason": event.reason, "error": str(error)})
             return
@@ -323,7 +323,7 @@ class Runner:
         async def ask(question: Question) -> Object | ApiError:
             path, body = question
             try:
-                client = self._client = self._client or await self._connect()
+                client = await self._connect()
                 return await client.call("POST" if body else "GET", path, None, json.loads(body) if body else None)
             except ApiError as error:
                 return error
@@ -353,7 +353,7 @@ class Runner:
     async def _execute(self, key: str, plan: Plan) -> ApiError | None:
         """Execute the plan. Returns the first failure, or None if all writes succeeded."""
         try:
-            client = self._client = self._client or await self._connect()
+            client = await self._connect()
         except ApiError as error:
             return error
         for event in plan.events:
@@ -410,7 +410,7 @@ class Runner:
         self._recorder.record(Event(event.regarding, event.reason, message, event.type))
 
     async def _connect(self) -> HttpClient:
-        client = await self._new_client(self.controller.account)
+        client = self._client = self._client or await self._new_client(self.controller.account)
         if self._recorder is None:
             self._recorder = Recorder(client, self.controller.source or self.controller.account)
             self._tasks.add(asyncio.create_task(supervise(f"{self.controller.name}-events", self._recorder.run)))

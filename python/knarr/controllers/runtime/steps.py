@@ -16,7 +16,7 @@ def write_to_step(write: Write) -> Step:
     """Convert one write to a request, with its preconditions in the place that the verb requires."""
     resource, namespace, name = write.resource, write.namespace, write.name
     done = "missing" if write.missing_ok else "exists" if write.exists_ok else ""
-    method, body, content_type, absent = "", write.body, _JSON, ""
+    body, content_type, absent = write.body, _JSON, ""
     match write.verb:
         case "create":
             method, path = "POST", resource.path(namespace, name if write.subresource else "", write.subresource)

@@ -14,16 +14,16 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wakes:
-    """The base class of the mappings. fields: the paths whose changes wake a key (None: all fields of the row).
-    Creations and deletions always do."""
+    """The base class of the mappings. Creations and deletions always wake their keys."""
 
-    fields: tuple[str, ...] | None = None
+    fields: tuple[str, ...] | None = None  # The paths whose changes wake a key; by default, all of the row.
 
 
 @dataclass(frozen=True, slots=True)
 class Itself(Wakes):
-    """The object's own key. containing: a path and a text; only while the JSON at that path contains the text."""
+    """The object's own key."""
 
+    # A path and a text. Only objects whose JSON at that path contains the text wake their key.
     containing: tuple[str, str] | None = field(default=None, kw_only=True)
 
 
@@ -55,22 +55,17 @@ class NamedByField(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class SelectedBy(Wakes):
-    """The objects of another row class in its namespace whose selector, at `path`, matches its labels.
-
-    plain: the selector is a map of labels, as in a Service, not a LabelSelector.
-    orphans: only if it has no controller.
-    """
+    """The objects of another row class in its namespace whose selector, at `path`, matches its labels."""
 
     row: type[Any]
     path: str
-    plain: bool = False
-    orphans: bool = False
+    plain: bool = False  # The selector is a map of labels, as in a Service, not a LabelSelector.
+    orphans: bool = False  # Only objects without a controller wake keys.
 
 
 @dataclass(frozen=True, slots=True)
 class Every(Wakes):
-    """All objects of a row class, for rare changes that affect all of them. with_field: only those with this value at
-    this path."""
+    """All objects of a row class, for rare changes that affect all of them."""
 
     row: type[Any]
-    with_field: tuple[str, str] | None = None
+    with_field: tuple[str, str] | None = None  # A path and a value. Only objects with that value are woken.

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.controllers.runtime.declare import Views
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
@@ -89,11 +90,11 @@ def trigger_time_annotation(service: Service, pods: Iterable[Pod]) -> Object:
     return {TRIGGER_TIME: latest} if latest else {}
 
 
-def is_endpoint(pod: Pod, service: Service, *, terminating: bool) -> bool:
-    """Whether the pod is an endpoint at all. terminating: include pods that are being deleted (slices mark them)."""
-    if not pod.ips or pod.phase in ("Succeeded", "Failed"):
-        return False
-    return pod.deleted is None or terminating or bool(service.publishes_not_ready)
+def endpoint_pods(views: Views, service: Service, *, terminating: bool) -> list[Pod]:
+    """The selected pods that have an address and have not ended. `terminating` includes pods that are being deleted."""
+    selected = views[Pod].labelled(service.selector, service.namespace)
+    pods = [pod for pod in selected if pod.ips and pod.phase not in ("Succeeded", "Failed")]
+    return pods if terminating or service.publishes_not_ready else [pod for pod in pods if pod.deleted is None]
 
 
 class PortEncoder:

@@ -11,6 +11,7 @@ from ipaddress import ip_network
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
+from knarr.controllers._plans import with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -73,19 +74,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     endpoints = [{"addresses": [address], "conditions": {"ready": node.ready == "True"}, "nodeName": node.name}]
     if found is None:
         owner = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.uid}
-        body = {
-            "apiVersion": ENDPOINT_SLICES.api_version,
-            "kind": ENDPOINT_SLICES.kind,
-            "metadata": {
-                "name": name,
-                "labels": _LABELS,
-                "annotations": {_NODE: node.name},
-                "ownerReferences": [owner],
-            },
-            "addressType": "IPv4",
-            "endpoints": endpoints,
-            "ports": _PORTS,
-        }
+        metadata = {"name": name, "labels": _LABELS, "annotations": {_NODE: node.name}, "ownerReferences": [owner]}
+        body = with_kind(ENDPOINT_SLICES, metadata=metadata, addressType="IPv4", endpoints=endpoints, ports=_PORTS)
         plan.writes.append(Write("create", ENDPOINT_SLICES, _NAMESPACE, body=body, exists_ok=True))
     elif found.endpoints != endpoints:
         plan.writes.append(Write("patch", ENDPOINT_SLICES, _NAMESPACE, name, {"endpoints": endpoints}, uid=found.uid))

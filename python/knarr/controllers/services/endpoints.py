@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINTS, PODS, SERVICES
+from knarr.controllers._plans import with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -22,7 +23,7 @@ from knarr.controllers.services._endpoints import (
     PortEncoder,
     Service,
     dns_hostname,
-    is_endpoint,
+    endpoint_pods,
     target_ref,
     trigger_time_annotation,
 )
@@ -56,38 +57,29 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if not service.selector or service.type == "ExternalName" or service.deleted is not None:
         return plan
-    subsets, over_capacity, annotations = _subsets(views, service)
+    subsets, annotations = _subsets(views, service)
     labels = {key: value for key, value in (service.labels or {}).items() if key not in (HEADLESS_LABEL, _MANAGED_BY)}
     labels[_MANAGED_BY] = _MANAGER
     if service.headless:
         labels[HEADLESS_LABEL] = ""
-    body: Object = {
-        "apiVersion": "v1",
-        "kind": "Endpoints",
-        "metadata": {"name": name, "labels": labels, "annotations": annotations},
-        "subsets": subsets,
-    }
+    body = with_kind(ENDPOINTS, metadata={"name": name, "labels": labels, "annotations": annotations}, subsets=subsets)
     if found is None:
         plan.writes.append(Write("create", ENDPOINTS, namespace, body=body))
     elif (
         _normalize_subsets(found.subsets) != _normalize_subsets(subsets)
         or (found.labels or {}) != labels
-        or bool(found.over_capacity) != over_capacity
+        or bool(found.over_capacity) != (_OVER_CAPACITY in annotations)
     ):
         body["metadata"] |= {"uid": found.uid, "resourceVersion": str(found.revision)}
         plan.writes.append(Write("update", ENDPOINTS, namespace, name, body, uid=found.uid, revision=found.revision))
     return plan
 
 
-def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object]:
-    """Returns one subset for each set of ports, in a stable order, whether they were truncated, and the annotations."""
+def _subsets(views: Views, service: Service) -> tuple[list[Object], Object]:
+    """Returns one subset for each set of ports, in a stable order, and the object's annotations."""
     family = (service.families or ["IPv4"])[0]
     groups: dict[str, tuple[list[Object], list[Object]]] = {}
-    pods = [
-        pod
-        for pod in views[Pod].labelled(service.selector, service.namespace)
-        if is_endpoint(pod, service, terminating=False) and pod.address(family)
-    ]
+    pods = [pod for pod in endpoint_pods(views, service, terminating=False) if pod.address(family)]
     pods.sort(key=lambda pod: (not pod.is_ready, pod.name))
     port_encoder = PortEncoder(service)
     for pod in pods[:_ADDRESSES_MAX]:
@@ -115,12 +107,8 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
         if ports:
             subset["ports"] = ports
         subsets.append(subset)
-    over_capacity = len(pods) > _ADDRESSES_MAX
-    return (
-        subsets,
-        over_capacity,
-        trigger_time_annotation(service, pods) | ({_OVER_CAPACITY: "truncated"} if over_capacity else {}),
-    )
+    truncated = {_OVER_CAPACITY: "truncated"} if len(pods) > _ADDRESSES_MAX else {}
+    return subsets, trigger_time_annotation(service, pods) | truncated
 
 
 def _normalize_subsets(subsets: list[Object] | None) -> list[str]:

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
-from knarr.controllers._plans import delete_object, reference_to
+from knarr.controllers._plans import delete_object, reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -31,7 +31,7 @@ from knarr.controllers.services._endpoints import (
     PortEncoder,
     Service,
     dns_hostname,
-    is_endpoint,
+    endpoint_pods,
     ports_key,
     target_ref,
     trigger_time_annotation,
@@ -75,11 +75,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if not service.selector or service.deleted is not None:
         return plan
-    pods = [
-        pod
-        for pod in views[Pod].labelled(service.selector, service.namespace)
-        if is_endpoint(pod, service, terminating=True)
-    ]
+    pods = endpoint_pods(views, service, terminating=True)
     wanted = _desired_endpoints(views, service, pods)
     if service.topology_aware:
         plan.requeue_after = _ZONES_SECONDS
@@ -99,13 +95,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         ports = json.loads(ports_text)
         fitting = by_ports.get((family, ports_key(ports)), [])
         taken.update(row.uid for row in fitting)
-        template = {
-            "apiVersion": ENDPOINT_SLICES.api_version,
-            "kind": ENDPOINT_SLICES.kind,
-            "metadata": metadata,
-            "addressType": family,
-            "ports": ports,
-        }
+        template = with_kind(ENDPOINT_SLICES, metadata=metadata, addressType=family, ports=ports)
         _sync_slices(plan, service, template, endpoints, fitting)
     plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices if row.uid not in taken]
     nodes = len(views[Node])
@@ -177,9 +167,8 @@ def _add_zone_hints(
         endpoints = {uid: each for (own, _), group in desired.items() if own == family for uid, each in group.items()}
         ready = [endpoints[uid] for uid in sorted(endpoints) if endpoints[uid]["conditions"]["ready"]]
         try:
-            for endpoint, zone in zip(
-                ready, assign_zone_hints([each.get("zone") for each in ready], shares), strict=True
-            ):
+            zones = assign_zone_hints([each.get("zone") for each in ready], shares)
+            for endpoint, zone in zip(ready, zones, strict=True):
                 endpoint["hints"] = {"forZones": [{"name": zone}]}
             text = f"Topology Aware Hints has been enabled, addressType: {family}"
             event = Event(about, "TopologyAwareHintsEnabled", text)
@@ -205,7 +194,7 @@ def _sync_slices(
                 kept.append(left.pop(uid))
         after[row.uid] = kept
     changed = {row.uid for row in slices if after[row.uid] != (row.endpoints or []) or (row.labels or {}) != labels}
-    new = [left[uid] for uid in left]
+    new = list(left.values())
     # New endpoints go to slices that are written anyway, fullest first, then to any with room.
     by_room = sorted(slices, key=lambda row: (row.uid not in changed, -len(after[row.uid]), row.name))
     for row in by_room:

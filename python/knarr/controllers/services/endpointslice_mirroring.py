@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, SERVICES
-from knarr.controllers._plans import delete_object
+from knarr.controllers._plans import delete_object, with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -179,14 +179,13 @@ def _slice_body(found: Endpoints, group: _DesiredSlice) -> Object:
     }
     if annotations := _annotations(found):
         metadata["annotations"] = annotations
-    return {
-        "apiVersion": ENDPOINT_SLICES.api_version,
-        "kind": ENDPOINT_SLICES.kind,
-        "metadata": metadata,
-        "addressType": group.family,
-        "endpoints": list(group.endpoints.values()),
-        "ports": group.ports,
-    }
+    return with_kind(
+        ENDPOINT_SLICES,
+        metadata=metadata,
+        addressType=group.family,
+        endpoints=list(group.endpoints.values()),
+        ports=group.ports,
+    )
 
 
 def _update_slice(row: Slice, found: Endpoints, group: _DesiredSlice) -> Write:

@@ -11,6 +11,7 @@ from ipaddress import ip_address
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.resources import IP_ADDRESSES, SERVICES
+from knarr.controllers._plans import with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -49,12 +50,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         found = None
     if parent is not None and found is None:
         labels = {_FAMILY: f"IPv{ip_address(address).version}", _MANAGED_BY: _MANAGER}
-        body = {
-            "apiVersion": IP_ADDRESSES.api_version,
-            "kind": "IPAddress",
-            "metadata": {"name": address, "labels": labels},
-            "spec": {"parentRef": parent},
-        }
+        body = with_kind(IP_ADDRESSES, metadata={"name": address, "labels": labels}, spec={"parentRef": parent})
         plan.writes.append(Write("create", IP_ADDRESSES, body=body, group=1, exists_ok=True))
     return plan
 

@@ -26,7 +26,7 @@ from knarr.client.resources import (
     PODS,
     VOLUME_ATTACHMENTS,
 )
-from knarr.controllers._plans import delete_object, reference_to, requeue
+from knarr.controllers._plans import delete_object, reference_to, requeue, with_kind
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -166,14 +166,11 @@ def _desired_attachments(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[
 
 
 def _attach(views: Views, plan: Plan, key: str, demands: list[DesiredAttachment]) -> None:
-    missing = [
-        demand
-        for demand in demands
-        if views[Attachment].get("", _attachment_name_for(demand.volume, demand.node)) is None
-    ]
     blocked = set()
     taken = set()
-    for demand in missing:
+    for demand in demands:
+        if views[Attachment].get("", _attachment_name_for(demand.volume, demand.node)) is not None:
+            continue
         exclusive = not {"ReadWriteMany", "ReadOnlyMany"} & set(demand.volume.get("accessModes") or ())
         if exclusive and (demand.unique_name in taken or _is_attached_elsewhere(views, demand)):
             blocked.add(mark := (demand.unique_name, demand.node, *(pod.uid for pod in demand.pods)))
@@ -215,20 +212,14 @@ def _volume_label(demand: DesiredAttachment) -> str:
 
 
 def _new_attachment(demand: DesiredAttachment) -> Object:
-    return {
-        "apiVersion": VOLUME_ATTACHMENTS.api_version,
-        "kind": VOLUME_ATTACHMENTS.kind,
-        "metadata": {
-            "name": _attachment_name_for(demand.volume, demand.node),
-            "labels": {VOLUME_KEY: _volume_label(demand)},
-            "annotations": {VOLUME_KEY: demand.unique_name},
-        },
-        "spec": {
-            "attacher": demand.volume.get("csi")["driver"],
-            "nodeName": demand.node,
-            "source": {"persistentVolumeName": demand.volume.name},
-        },
+    metadata = {
+        "name": _attachment_name_for(demand.volume, demand.node),
+        "labels": {VOLUME_KEY: _volume_label(demand)},
+        "annotations": {VOLUME_KEY: demand.unique_name},
     }
+    source = {"persistentVolumeName": demand.volume.name}
+    spec = {"attacher": demand.volume.get("csi")["driver"], "nodeName": demand.node, "source": source}
+    return with_kind(VOLUME_ATTACHMENTS, metadata=metadata, spec=spec)
 
 
 def _attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:

@@ -8,7 +8,7 @@ from typing import Annotated, Any, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
-from knarr.controllers._plans import reference_to
+from knarr.controllers._plans import reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -57,17 +57,13 @@ def _ensure_claim(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
     claim = views[Claim].get(pod.namespace, name)
     if claim is None:
         meta = template.get("metadata") or {}
-        body = {
-            "apiVersion": "v1",
-            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
-            "metadata": {
-                "name": name,
-                "ownerReferences": [controller_reference(PODS, pod.name, pod.uid)],
-                "labels": meta.get("labels"),
-                "annotations": meta.get("annotations"),
-            },
-            "spec": template["spec"],
+        metadata = {
+            "name": name,
+            "ownerReferences": [controller_reference(PODS, pod.name, pod.uid)],
+            "labels": meta.get("labels"),
+            "annotations": meta.get("annotations"),
         }
+        body = with_kind(PERSISTENT_VOLUME_CLAIMS, metadata=metadata, spec=template["spec"])
         failed = _failed_binding_event(pod, volume, f"create PVC {name}: {{error}}")
         plan.writes.append(
             Write("create", PERSISTENT_VOLUME_CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed)

@@ -17,7 +17,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, controlled_rows
-from knarr.controllers._plans import Row, delete_object, patch_object
+from knarr.controllers._plans import Row, delete_object, patch_object, with_kind
 from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
 from knarr.controllers.runtime.objects import adopt, controller_reference, safe_encode_hash
 from knarr.controllers.runtime.plan import Plan, Write
@@ -151,13 +151,7 @@ def ensure_latest_revision(
     }
     if found.annotations:  # including the change cause, which `kubectl rollout history` shows
         metadata["annotations"] = found.annotations
-    body = {
-        "apiVersion": CONTROLLER_REVISIONS.api_version,
-        "kind": CONTROLLER_REVISIONS.kind,
-        "metadata": metadata,
-        "data": data,
-        "revision": number,
-    }
+    body = with_kind(CONTROLLER_REVISIONS, metadata=metadata, data=data, revision=number)
     plan.writes.append(Write("create", CONTROLLER_REVISIONS, found.namespace, body=body))
     return LatestRevision(name, digest, collisions)
 
@@ -168,8 +162,4 @@ def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[s
     if limit is None or not 0 <= limit < len(past):
         return []
     unused = [row for row in past if row.name not in used]
-    return [delete(row, group) for row in unused[: len(past) - int(limit)]]
-
-
-def delete(row: Revision, group: int) -> Write:
-    return delete_object(CONTROLLER_REVISIONS, row, group=group)
+    return [delete_object(CONTROLLER_REVISIONS, row, group=group) for row in unused[: len(past) - int(limit)]]

@@ -18,7 +18,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers._ownership import in_same_namespace
-from knarr.controllers._plans import patch_status, reference_to
+from knarr.controllers._plans import patch_status, reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -326,12 +326,7 @@ def _new_job(cronjob: CronJob, name: str, time: int, schedule: Schedule) -> Obje
     }
     if metadata.get("labels"):
         made["labels"] = metadata["labels"]
-    return {
-        "apiVersion": JOBS.api_version,
-        "kind": JOBS.kind,
-        "metadata": made,
-        "spec": template.get("spec") or {},
-    }
+    return with_kind(JOBS, metadata=made, spec=template.get("spec") or {})
 
 
 CONTROLLER = Controller(

@@ -18,7 +18,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
-from knarr.controllers._plans import patch_object, patch_status, reference_to, requeue
+from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to, requeue
 from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
@@ -101,7 +101,7 @@ def _count_refusals(work: _ReconcileState, key: str, step: Step, refusals: Count
 def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> list[Pod]:
     """Relabel the pods of duplicate revisions with the newest hash, then delete the duplicates. Returns all pods."""
     hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
-    plan.writes += (_revisions.delete(row, _PODS_GROUP) for row in newest.duplicates)
+    plan.writes += (delete_object(CONTROLLER_REVISIONS, row, group=_PODS_GROUP) for row in newest.duplicates)
     labels = {REVISION: newest.hash}
     merged = []
     for pod in pods:

@@ -19,7 +19,7 @@ from typing import Any, Final
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace, possible_adopters
-from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to
+from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     adopt,
@@ -213,23 +213,20 @@ def _create_replica_set(work: _ReconcileState, revision: int) -> None:
     selector["matchLabels"] = {**(selector.get("matchLabels") or {}), HASH: digest}
     size = rollout.new_set_size(deployment, 0, sum(row.replicas for row in work.old))
     annotations = rollout.annotations_for(deployment, {}, revision, exists=False) | rollout.size_annotations(deployment)
-    body: Object = {
-        "apiVersion": REPLICA_SETS.api_version,
-        "kind": REPLICA_SETS.kind,
-        "metadata": {
-            "name": name,
-            "namespace": deployment.namespace,
-            "labels": labels,
-            "annotations": annotations,
-            "ownerReferences": [controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)],
-        },
-        "spec": {
-            "replicas": size,
-            "minReadySeconds": spec.get("minReadySeconds") or 0,
-            "selector": selector,
-            "template": {"metadata": metadata, "spec": template.get("spec") or {}},
-        },
+    set_metadata = {
+        "name": name,
+        "namespace": deployment.namespace,
+        "labels": labels,
+        "annotations": annotations,
+        "ownerReferences": [controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)],
     }
+    set_spec = {
+        "replicas": size,
+        "minReadySeconds": spec.get("minReadySeconds") or 0,
+        "selector": selector,
+        "template": {"metadata": metadata, "spec": template.get("spec") or {}},
+    }
+    body = with_kind(REPLICA_SETS, metadata=set_metadata, spec=set_spec)
     scaled = work.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
     prefix = f'Failed to create new replica set "{name}": '
     refused = work.event(_CREATE_ERROR, prefix + "{error}", "Warning")

@@ -8,7 +8,7 @@ Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
@@ -166,20 +166,12 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
         desired = limited.replicas
     if desired == current:
         return check.plan(current, current, metrics, scaled=False)
-    return _rescale(views, key, check, target, (current, desired), metrics, why)
+    _history(views, key, current, now).tried = (current, desired, now)
+    return _rescale(check, target, current, desired, metrics, why)
 
 
-def _rescale(
-    views: Views,
-    key: str,
-    check: Evaluation,
-    target: Resource,
-    change: tuple[int, int],
-    metrics: list[Object],
-    why: str,
-) -> Plan:
+def _rescale(check: Evaluation, target: Resource, current: int, desired: int, metrics: list[Object], why: str) -> Plan:
     """Plan the scale write, then the status write. If scaling is rejected, the status reports the error."""
-    current, desired = change
     hpa, before = check.hpa, list(check.conditions)
     message = f"the HPA controller was able to update the target scale to {desired}"
     check.set_condition("AbleToScale", "True", "SucceededRescale", message)
@@ -192,12 +184,10 @@ def _rescale(
         hpa.spec["scaleTargetRef"]["name"],
         {"spec": {"replicas": desired}},
         "scale",
-        "merge",
         on_success=Event(check.regarding(), "SuccessfulRescale", size),
         on_failure=Event(check.regarding(), "FailedRescale", size + "; error: {error}", "Warning"),
     )
     plan.writes.insert(0, write)
-    _history(views, key, current, check.now).tried = (current, desired, check.now)
 
     def failed(error: str) -> list[Write]:
         check.conditions = before
@@ -274,7 +264,7 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
     for metric in hpa.spec["metrics"]:
         try:
             if metric["type"] in _RESOURCE_METRICS:
-                replicas, name, status = _measure_resource(check, metric, pods, measured[0], current)
+                replicas, name, status = _measure_resource(check, metric, workload, measured[0])
             else:
                 replicas, name, status = _measure_custom(views, check, metric, workload)
         except ScalingError as error:
@@ -309,7 +299,7 @@ def _overlapping_autoscalers(views: Views, key: str, hpa: Autoscaler) -> list[st
 
 
 def _measure_resource(
-    check: Evaluation, metric: Object, pods: Sequence[Object], measured: Object | ApiError, current: int
+    check: Evaluation, metric: Object, workload: Workload, measured: Object | ApiError
 ) -> tuple[int, str, Object]:
     """The number of replicas for one resource metric, the metric's name, and its status. Raises ScalingError."""
     kind = metric["type"]
@@ -322,7 +312,7 @@ def _measure_resource(
     what = f"{resource} {'usage' if percent is None else 'utilization'}"
     try:
         usage = _usage(measured, resource, container)
-        found = calculate_replicas(pods, usage, wanted, current, _tolerance(check.hpa.spec), check.now)
+        found = calculate_replicas(workload.pods, usage, wanted, workload.desired, workload.tolerance, workload.now)
     except MetricsError as error:
         where = f"{container} container" if container else f"{resource} resource"
         why = f"failed to get {what}: {error}"

@@ -17,7 +17,7 @@ from knarr.client.protocol import Object
 from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Question, Views
-from knarr.controllers.runtime.objects import condition
+from knarr.controllers.runtime.objects import condition_status
 from knarr.controllers.workloads._autoscaler.replicas import (
     MetricsError,
     MetricTarget,
@@ -146,8 +146,8 @@ def _replicas_for_average(value: int, source: Object, workload: Workload) -> tup
 
 
 def _is_ready(pod: Object) -> bool:
-    ready = condition(pod["status"].get("conditions"), "Ready") or {}
-    return bool(pod["status"].get("phase") == "Running" and ready.get("status") == "True")
+    ready = condition_status(pod["status"].get("conditions"), "Ready")
+    return bool(pod["status"].get("phase") == "Running" and ready == "True")
 
 
 def _custom_values(

@@ -62,11 +62,10 @@ def limit_recommendation(
     window_up = up.get("stabilizationWindowSeconds") or 0
     window_down = down.get("stabilizationWindowSeconds")
     window_down = _WINDOW_SECONDS if window_down is None else window_down
-    stabilized = (
-        _stabilize(past, current, wanted, now, window_up, window_down)
-        if behavior
-        else _highest_recommendation(past, wanted, now)
-    )
+    if behavior:
+        stabilized = _stabilize(past, current, wanted, now, window_up, window_down)
+    else:
+        stabilized = _highest_recommendation(past, wanted, now)
     past.recommended.append(Recommendation(wanted, now))
     oldest = now - timedelta(seconds=max(window_up, window_down))
     past.recommended = [one for one in past.recommended if one.at >= oldest]

@@ -125,19 +125,17 @@ class JobState:
         return not self.indexed or 0 <= pod.number < (self.completions or 0)
 
     @cached_property
+    def countable(self) -> list[Pod]:
+        """The pods that have an outcome, and still have the tracking finalizer."""
+        return [pod for pod in self.pods if pod.tracked and self.has_outcome(pod)]
+
+    @cached_property
     def new_successes(self) -> list[Pod]:
-        """The succeeded pods that are neither counted nor listed in uncountedTerminatedPods."""
-        known = self.uncounted
-        return [
-            p
-            for p in self.pods
-            if p.phase == "Succeeded" and p.tracked and self.has_valid_index(p) and p.uid not in known
-        ]
+        return [pod for pod in self.countable if pod.phase == "Succeeded" and pod.uid not in self.uncounted]
 
     @cached_property
     def new_failures(self) -> list[Pod]:
-        known = self.uncounted
-        return [p for p in self.pods if p.tracked and self.failed(p) and self.has_valid_index(p) and p.uid not in known]
+        return [pod for pod in self.countable if self.failed(pod) and pod.uid not in self.uncounted]
 
     @cached_property
     def failures(self) -> int:
@@ -148,7 +146,7 @@ class JobState:
     @cached_property
     def succeeded_indexes(self) -> Intervals:
         """The completed indexes, excluding those already failed: the server rejects an index in both lists."""
-        ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.has_valid_index(p))
+        ended = (pod.number for pod in self.countable if pod.phase == "Succeeded")
         return self._merge_indexes("completedIndexes", ended, self._recorded_indexes("failedIndexes"))
 
     @cached_property
@@ -156,7 +154,7 @@ class JobState:
         """The failed indexes, or None if failures are not limited per index."""
         if self.index_limit is None:
             return None
-        ended = (pod.number for pod in self.pods if self._fails_index(pod))
+        ended = (pod.number for pod in self.countable if self.failed(pod) and self._fails_index(pod))
         return self._merge_indexes("failedIndexes", ended, self.succeeded_indexes)
 
     def _recorded_indexes(self, name: str) -> Intervals:
@@ -168,8 +166,6 @@ class JobState:
         )
 
     def _fails_index(self, pod: Pod) -> bool:
-        if not (pod.tracked and self.has_valid_index(pod) and self.failed(pod)):
-            return False
         verdict = self.verdict(pod)
         return verdict.action == "FailIndex" or (
             verdict.counted and self.index_failures(pod)[0] >= (self.index_limit or 0)
@@ -192,8 +188,7 @@ class JobState:
             self.failed_indexes or [],
             indexes.from_indexes(p.number for p in self.active if p.number >= 0),
         )
-        waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.has_valid_index(p)]
-        waiting = [pod for pod in waiting if not indexes.contains(taken, pod.number)]
+        waiting = [pod for pod in self.countable if self.failed(pod) and not indexes.contains(taken, pod.number)]
         waiting.sort(key=lambda pod: (sum(self.index_failures(pod)), self.ended_at(pod)))
         return {pod.number: pod for pod in waiting}
 

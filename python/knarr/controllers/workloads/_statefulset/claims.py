@@ -15,7 +15,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
-from knarr.controllers._plans import patch_object, reference_to
+from knarr.controllers._plans import patch_object, reference_to, with_kind
 from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers.runtime.declare import Outdated, Question, Views
 from knarr.controllers.runtime.objects import controller_reference
@@ -78,12 +78,7 @@ def create_missing(views: Views, found: StatefulSet, member: Member, group: int)
             owners.append(found.reference())
         if owners:
             metadata["ownerReferences"] = owners
-        body = {
-            "apiVersion": "v1",
-            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
-            "metadata": metadata,
-            "spec": template["spec"],
-        }
+        body = with_kind(PERSISTENT_VOLUME_CLAIMS, metadata=metadata, spec=template["spec"])
         of = f"Pod {member.name} in StatefulSet {found.name}"
         made = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
         failed = Event(regarding, "FailedCreate", f"create Claim {name} for {of} failed error: {{error}}", "Warning")
