@@ -10,14 +10,13 @@ from typing import TypeVar
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Resource
-from knarr.controllers._plans import Row
-from knarr.controllers.runtime.declare import Identity, Outdated, Question, Views
+from knarr.controllers.runtime.declare import Identity, ObjectRow, Outdated, Question, Views
 from knarr.controllers.runtime.wakes import SelectedBy
 
-R = TypeVar("R", bound=Row)
+R = TypeVar("R", bound=ObjectRow)
 
 
-def in_same_namespace(owner: Row, rows: Iterable[R]) -> list[R]:
+def in_same_namespace(owner: ObjectRow, rows: Iterable[R]) -> list[R]:
     """The rows in the owner's namespace. Objects elsewhere may refer to the owner, but it does not own them."""
     return [row for row in rows if row.namespace == owner.namespace]
 
@@ -29,7 +28,7 @@ def controlled_rows(views: Views, row: type[R], namespace: str, uid: str) -> lis
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
 
-def confirm_adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
+def confirm_adoptable(views: Views, resource: Resource, owner: ObjectRow, orphans: Iterable[R]) -> list[R]:
     """Return the orphans once the server confirms that the owner exists and is not being deleted.
 
     The view may be stale, and the garbage collector would delete what a deleted owner adopts. Raises Outdated if the
@@ -48,6 +47,6 @@ def confirm_adoptable(views: Views, resource: Resource, owner: Row, orphans: Ite
     return rows
 
 
-def possible_adopters(owner: type[Row]) -> SelectedBy:
+def possible_adopters(owner: type[ObjectRow]) -> SelectedBy:
     """Wakes the owners whose selector matches an object without a controller."""
     return SelectedBy(owner, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences"))

@@ -2,19 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Protocol, TypedDict, Unpack
+from typing import TypedDict, Unpack
 
 from knarr.client.protocol import Object, PatchType, Resource
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-
-
-class Row(Protocol):
-    @property
-    def namespace(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def uid(self) -> str: ...
 
 
 class WriteOptions(TypedDict, total=False):
@@ -33,20 +25,20 @@ def with_kind(resource: Resource, **fields: object) -> Object:
     return {"apiVersion": resource.api_version, "kind": resource.kind, **fields}
 
 
-def patch_object(resource: Resource, row: Row, body: Object, **options: Unpack[WriteOptions]) -> Write:
+def patch_object(resource: Resource, row: ObjectRow, body: Object, **options: Unpack[WriteOptions]) -> Write:
     return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, **options)
 
 
-def patch_status(resource: Resource, row: Row, body: Object, **options: Unpack[WriteOptions]) -> Write:
+def patch_status(resource: Resource, row: ObjectRow, body: Object, **options: Unpack[WriteOptions]) -> Write:
     return Write("patch", resource, row.namespace, row.name, body, "status", uid=row.uid, **options)
 
 
-def delete_object(resource: Resource, row: Row, **options: Unpack[WriteOptions]) -> Write:
+def delete_object(resource: Resource, row: ObjectRow, **options: Unpack[WriteOptions]) -> Write:
     options.setdefault("missing_ok", True)
     return Write("delete", resource, row.namespace, row.name, uid=row.uid, **options)
 
 
-def reference_to(resource: Resource, row: Row) -> Object:
+def reference_to(resource: Resource, row: ObjectRow) -> Object:
     return reference(resource, row.namespace, row.name, row.uid)
 
 

@@ -10,7 +10,8 @@ from typing import Any, Final
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.codec import json_dumps
-from knarr.controllers._plans import Row, delete_object
+from knarr.controllers._plans import delete_object
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.plan import Event, Write, slow_start
 from knarr.kits.text.timestamps import time_or_none
 
@@ -65,7 +66,7 @@ def create_pods(owner: Object, bodies: Sequence[Object], first_group: int = 0) -
     ]
 
 
-def delete_pod(owner: Object, pod: Row, group: int = 0) -> Write:
+def delete_pod(owner: Object, pod: ObjectRow, group: int = 0) -> Write:
     deleted = Event(owner, "SuccessfulDelete", f"Deleted pod: {pod.name}")
     failed = Event(owner, "FailedDelete", "Error deleting: {error}", "Warning")
     return delete_object(PODS, pod, group=group, on_success=deleted, on_failure=failed)

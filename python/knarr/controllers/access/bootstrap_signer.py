@@ -15,7 +15,7 @@ from typing import Annotated, Final, NamedTuple
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.codec import json_dumps, yaml_dump
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.kits.text.timestamps import parse_time
@@ -29,11 +29,7 @@ _MANAGED: Final = "knarr.dev/managed"
 _RETRY_SECONDS: Final = 5.0
 
 
-class Secret(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Secret(ObjectRow):
     type: Annotated[str | None, "type"]
     id: Annotated[str | None, "data['token-id']"]
     secret: Annotated[str | None, "data['token-secret']"]
@@ -41,13 +37,9 @@ class Secret(NamedTuple):
     expiration: Annotated[str | None, "data.expiration"]
 
 
-class ConfigMap(NamedTuple):
+class ConfigMap(ObjectRow):
     """A ConfigMap without its signatures: their keys vary, so the view would have to store every ConfigMap's data."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     kubeconfig: Annotated[str | None, "data.kubeconfig"]
 
 

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import base64
 from datetime import datetime, timedelta
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -31,11 +31,7 @@ _PENDING_MAX: Final = timedelta(hours=24)
 _REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
 
 
-class Request(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Request(ObjectRow):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     spec: Annotated[dict[str, Any], "spec"]
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]

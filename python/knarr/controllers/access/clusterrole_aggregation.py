@@ -6,21 +6,17 @@ Source: kubernetes `pkg/controller/clusterroleaggregation/clusterroleaggregation
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 from knarr.client.resources import CLUSTER_ROLES
 from knarr.controllers._plans import patch_object
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every
 
 
-class ClusterRole(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class ClusterRole(ObjectRow):
     aggregation: Annotated[dict[str, Any] | None, "aggregationRule"]
     rules: Annotated[list[dict[str, Any]] | None, "rules"]
 

@@ -7,22 +7,18 @@ Source: kubernetes `apiserver/pkg/util/flowcontrol/apf_controller.go`.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers._plans import patch_status
-from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time
 
 
-class FlowSchema(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class FlowSchema(ObjectRow):
     level: Annotated[str | None, "spec.priorityLevelConfiguration.name"]
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 

@@ -7,10 +7,10 @@ Without the setting `root_ca` it writes nothing. Source: kubernetes
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.client.resources import CONFIG_MAPS, NAMESPACES
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
@@ -24,21 +24,13 @@ _TEXT: Final = (
 )
 
 
-class Namespace(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Namespace(ObjectRow):
     phase: Annotated[str | None, "status.phase"]
 
 
-class ConfigMap(NamedTuple):
+class ConfigMap(ObjectRow):
     """Declares only the key `ca.crt`, so that the view stores no other data of any ConfigMap."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     ca: Annotated[str | None, "data['ca.crt']"]
     description: Annotated[str | None, "metadata.annotations['kubernetes.io/description']"]
 

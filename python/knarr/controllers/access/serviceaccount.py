@@ -4,20 +4,16 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, NamedTuple
+from typing import Annotated
 
 from knarr.client.resources import NAMESPACES, SERVICE_ACCOUNTS
-from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 
 
-class Namespace(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Namespace(ObjectRow):
     phase: Annotated[str | None, "status.phase"]
 
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 import base64
 import json
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
 from knarr.controllers._plans import delete_object, patch_object
-from knarr.controllers.runtime.declare import Controller, Question, Unanswered, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Unanswered, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
@@ -28,11 +28,7 @@ _LIFETIME_SECONDS: Final = 1 << 32  # the maximum lifetime of a token: 136 years
 _RETRY: Final = 5.0  # a refused token is requested again after this many seconds
 
 
-class Secret(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Secret(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     type: Annotated[str | None, "type"]
     account: Annotated[str | None, "metadata.annotations['kubernetes.io/service-account.name']"]
@@ -42,11 +38,7 @@ class Secret(NamedTuple):
     data_namespace: Annotated[str | None, "data.namespace"]
 
 
-class ServiceAccount(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class ServiceAccount(ObjectRow):
     secrets: Annotated[list[dict[str, str]] | None, "secrets"]
 
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections import Counter
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
 from knarr.controllers._plans import delete_object, patch_status, with_kind
-from knarr.controllers.runtime.declare import ApiService, Controller, Meta, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import ApiService, Controller, Meta, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -27,24 +27,16 @@ _SLOW_POLL_SECONDS: Final = 5.0  # once only finalizers or terminating pods are 
 _NOT_SERVED: Final = (404, 405)  # the kind was removed after discovery
 
 
-class Namespace(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Namespace(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "spec.finalizers"]
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
     phase: Annotated[str | None, "status.phase"]
 
 
-class Definition(NamedTuple):
+class Definition(ObjectRow):
     """A CustomResourceDefinition. Its name is the kind's plural and group."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 
 

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Protocol
+from typing import Annotated
 
 from knarr.client.protocol import Object
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.kits.text.timestamps import format_time
 
 
-class Target(Protocol):
-    """A pod's row, in which `disrupted` is the status of its DisruptionTarget condition."""
-
-    @property
-    def generation(self) -> int | None: ...
-    @property
-    def disrupted(self) -> str | None: ...
+class DisruptablePod(ObjectRow):
+    generation: Annotated[int | None, "metadata.generation"]
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
-def disruption_target(pod: Target, status: str, reason: str | None, message: str | None, now: datetime) -> Object:
+def disruption_target(
+    pod: DisruptablePod, status: str, reason: str | None, message: str | None, now: datetime
+) -> Object:
     """The condition for a strategic merge patch, in which None removes a field. Its time changes with its status."""
     changed = {} if pod.disrupted == status else {"lastTransitionTime": format_time(now)}
     return {

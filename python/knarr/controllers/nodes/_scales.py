@@ -13,17 +13,13 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
 from knarr.controllers._discovery import find_resource, has_scale
-from knarr.controllers.runtime.declare import Question, Views, Watch
+from knarr.controllers.runtime.declare import ObjectRow, Question, Views, Watch
 from knarr.kits.objects import find_controller
 
 
-class Workload(NamedTuple):
+class Workload(ObjectRow):
     """An object that creates a requested number of pods."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
     replicas: Annotated[int | None, "spec.replicas"]
 

@@ -12,14 +12,14 @@ pod that still exists two minutes later counts again. Source: kubernetes `pkg/co
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS
 from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.nodes import _scales
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
@@ -31,11 +31,7 @@ _AMBIGUOUS_SECONDS = 10.0
 _RECHECK: Final = 15.0  # seconds until a scale is requested again, because no watch reports its changes
 
 
-class Budget(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Budget(ObjectRow):
     generation: Annotated[int | None, "metadata.generation"]
     selector: Annotated[dict[str, Any] | None, "spec.selector"]
     min_available: Annotated[int | str | None, "spec.minAvailable"]
@@ -43,11 +39,7 @@ class Budget(NamedTuple):
     status: Annotated[dict[str, Any] | None, "status"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]

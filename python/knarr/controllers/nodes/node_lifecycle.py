@@ -24,7 +24,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
@@ -56,37 +56,28 @@ _MANAGED_TAINTS: Final = {*_EVICTION_TAINTS, _DISK_LOW_TAINT} | {
 }
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    created: Annotated[str | None, "metadata.creationTimestamp"]
-    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
-    unschedulable: Annotated[bool | None, "spec.unschedulable"]
-    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
+class ZoneLabels(ObjectRow):
     region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
     zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
     beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
     beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
+
+
+class Node(ZoneLabels):
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
+    unschedulable: Annotated[bool | None, "spec.unschedulable"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
     os: Annotated[str | None, "metadata.labels['kubernetes.io/os']"]
     arch: Annotated[str | None, "metadata.labels['kubernetes.io/arch']"]
     beta_os: Annotated[str | None, "metadata.labels['beta.kubernetes.io/os']"]
     beta_arch: Annotated[str | None, "metadata.labels['beta.kubernetes.io/arch']"]
 
 
-class ZoneMember(NamedTuple):
+class ZoneMember(ZoneLabels):
     """The fields of a Node that are needed to compute the health of its zone."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
-    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
-    beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
-    beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
     excluded: Annotated[str | None, "metadata.labels['node.kubernetes.io/exclude-disruption']"]
 
 
@@ -99,19 +90,11 @@ class NodeHealth(NamedTuple):
     checked: datetime  # the time of the last check
 
 
-class Lease(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Lease(ObjectRow):
     renewed: Annotated[str | None, "spec.renewTime"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     node: Annotated[str | None, "spec.nodeName"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
@@ -176,7 +159,7 @@ def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
     return 0.0 if is_evicting else zones.wait(_zone(node), now)
 
 
-def _zone(node: Node | ZoneMember) -> str:
+def _zone(node: ZoneLabels) -> str:
     region = node.region if node.beta_region is None else node.beta_region
     zone = node.zone if node.beta_zone is None else node.beta_zone
     return f"{region or ''}/{zone or ''}"

@@ -11,14 +11,14 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PODS
 from knarr.controllers._plans import delete_object, patch_status
-from knarr.controllers.nodes._disruption_target import disruption_target
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.nodes._disruption_target import DisruptablePod, disruption_target
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
@@ -32,11 +32,7 @@ _NODE, _DELETED, _PHASE = "spec.nodeName", "metadata.deletionTimestamp", "status
 _ENDED: Final = ("Succeeded", "Failed")
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
 
@@ -45,18 +41,11 @@ class Node(NamedTuple):
         return self.ready != "True" and any(taint.get("key") == _OUT_OF_SERVICE for taint in self.taints or ())
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    generation: Annotated[int | None, "metadata.generation"]
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+class Pod(DisruptablePod):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     phase: Annotated[str | None, "status.phase"]
     reason: Annotated[str | None, "status.reason"]
-    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:

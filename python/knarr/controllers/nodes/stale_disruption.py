@@ -8,11 +8,11 @@ failure policy would take a later failure of the pod for a disruption. Source: k
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.client.resources import PODS
 from knarr.controllers._plans import patch_status
-from knarr.controllers.nodes._disruption_target import disruption_target
+from knarr.controllers.nodes._disruption_target import DisruptablePod, disruption_target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
@@ -24,15 +24,8 @@ _STATUS: Final = "status.conditions[type=DisruptionTarget].status"
 _BY_NODE: Final = "TerminationByKubelet"  # With this reason, the node stops the pod but does not delete it.
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    generation: Annotated[int | None, "metadata.generation"]
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+class Pod(DisruptablePod):
     phase: Annotated[str | None, "status.phase"]
-    disrupted: Annotated[str | None, _STATUS]
     reason: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
     since: Annotated[str | None, "status.conditions[type=DisruptionTarget].lastTransitionTime"]
 

@@ -14,13 +14,13 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PODS
 from knarr.controllers._plans import delete_object, patch_status, reference_to, requeue
-from knarr.controllers.nodes._disruption_target import disruption_target
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.nodes._disruption_target import DisruptablePod, disruption_target
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
@@ -29,24 +29,13 @@ from knarr.pods import Placement
 _REASON: Final = "DeletionByTaintManager"
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    generation: Annotated[int | None, "metadata.generation"]
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+class Pod(DisruptablePod):
     node: Annotated[str | None, "spec.nodeName"]
     tolerations: Annotated[list[dict[str, Any]] | None, "spec.tolerations"]
-    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
     disruption: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
 
 

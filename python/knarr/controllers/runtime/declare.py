@@ -21,10 +21,22 @@ A controller that only needs counts declares the fields by which the view should
 
 from __future__ import annotations
 
+from collections import namedtuple
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, Protocol, TypeVar, cast, get_type_hints
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    NamedTuple,
+    Protocol,
+    Self,
+    TypeVar,
+    cast,
+    dataclass_transform,
+    get_type_hints,
+)
 
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.wakes import (
@@ -112,22 +124,35 @@ class Counts(Protocol[R]):
     def of(self, uid: str, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]: ...
 
 
-class Identity(NamedTuple):
-    """An object of any kind, without fields. It is cheap to read, whatever the object contains."""
+@dataclass_transform(frozen_default=True)
+class _InheritableTuple(type):
+    """Makes a class a named tuple of its base's fields and its own. NamedTuple's subclasses cannot add fields."""
+
+    def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any]) -> _InheritableTuple:
+        fields = [*(field for base in bases for field in base._fields), *body.get("__annotations__", ())]
+        return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()})
+
+
+class ObjectRow(metaclass=_InheritableTuple):
+    """The four fields with which every row begins. The rows of the built-in controllers inherit them."""
 
     namespace: str
     name: str
     uid: str
-    revision: int
+    revision: int  # The object's resourceVersion.
+
+    if TYPE_CHECKING:
+
+        def _replace(self, **changes: Any) -> Self: ...
 
 
-class Meta(NamedTuple):
+class Identity(ObjectRow):
+    """An object of any kind, without further fields. It is cheap to read, whatever the object contains."""
+
+
+class Meta(ObjectRow):
     """The metadata of an object of any kind."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     owners: list[dict[str, Any]] | None
     finalizers: list[str] | None
     deleted: str | None
@@ -138,11 +163,7 @@ META_PATHS: tuple[str, ...] = ("metadata.ownerReferences", "metadata.finalizers"
 _PATHS: dict[type[Any], tuple[str, ...]] = {Meta: META_PATHS}
 
 
-class ApiService(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class ApiService(ObjectRow):
     service: Annotated[dict[str, Any] | None, "spec.service"]  # None if the API server itself serves the version.
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.declare import ObjectRow, Views
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
@@ -19,11 +19,7 @@ MANAGED_BY_LABEL: Final = "endpointslice.kubernetes.io/managed-by"
 HEADLESS_LABEL: Final = "service.kubernetes.io/headless"
 
 
-class Service(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Service(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
@@ -47,11 +43,7 @@ class Service(NamedTuple):
         return self.cluster_ip == "None"
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     hostname: Annotated[str | None, "spec.hostname"]

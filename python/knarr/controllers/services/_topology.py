@@ -9,19 +9,16 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.codec import Quantity
+from knarr.controllers.runtime.declare import ObjectRow
 
 _OVERLOAD_MAX: Final = 0.2
 """How much more than its share of the traffic an endpoint may get."""
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
     control_plane: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
     master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/master']"]

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from datetime import datetime
 from ipaddress import ip_network
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers._plans import with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
@@ -26,32 +26,20 @@ _RECHECK_SECONDS: Final = 60.0
 """The polling interval. The Service is polled, because watching it would wake the keys of all nodes."""
 
 
-class Node(NamedTuple):
+class Node(ObjectRow):
     """A Node that may serve DNS."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]  # only knarr's agent sets it
     pod_cidr: Annotated[str | None, "spec.podCIDR"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
 
-class Service(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Service(ObjectRow):
     selector: Annotated[dict[str, str] | None, "spec.selector"]
 
 
-class Slice(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Slice(ObjectRow):
     node: Annotated[str | None, f"metadata.annotations['{_NODE}']"]
     endpoints: Annotated[list[dict[str, Any]] | None, "endpoints"]
 

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import json
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINTS, PODS, SERVICES
 from knarr.controllers._plans import with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
@@ -34,11 +34,7 @@ _OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
 _ADDRESSES_MAX: Final = 1000
 
 
-class Endpoints(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Endpoints(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     over_capacity: Annotated[str | None, "metadata.annotations['endpoints.kubernetes.io/over-capacity']"]
     subsets: Annotated[list[dict[str, Any]] | None, "subsets"]

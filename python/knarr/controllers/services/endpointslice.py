@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers._plans import delete_object, reference_to, with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
@@ -46,11 +46,7 @@ _BATCHING_NODES_MIN: Final = 1000
 _NODES_PER_SECOND: Final = 3000  # each Service's batching delay is 1 s per this many nodes
 
 
-class Slice(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Slice(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     family: Annotated[str | None, "addressType"]

@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, SERVICES
 from knarr.controllers._plans import delete_object, with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel
@@ -33,22 +33,14 @@ _NOT_COPIED: Final = (
 _ADDRESSES_MAX: Final = 1000
 
 
-class Endpoints(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Endpoints(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
     subsets: Annotated[list[dict[str, Any]] | None, "subsets"]
 
 
-class Slice(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Slice(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     annotations: Annotated[dict[str, str] | None, "metadata.annotations"]

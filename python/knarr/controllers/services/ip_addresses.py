@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from datetime import datetime
 from ipaddress import ip_address
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.resources import IP_ADDRESSES, SERVICES
 from knarr.controllers._plans import with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
@@ -22,19 +22,11 @@ _MANAGED_BY: Final = "ipaddress.kubernetes.io/managed-by"
 _MANAGER: Final = "ipallocator.k8s.io"
 
 
-class Service(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Service(ObjectRow):
     address: Annotated[str | None, "spec.clusterIP"]
 
 
-class Address(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Address(ObjectRow):
     manager: Annotated[str | None, "metadata.labels['ipaddress.kubernetes.io/managed-by']"]
     parent: Annotated[dict[str, Any] | None, "spec.parentRef"]
 

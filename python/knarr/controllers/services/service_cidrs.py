@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from datetime import datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS
 from knarr.controllers._plans import patch_status
-from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
@@ -26,11 +26,7 @@ _IN_USE_MESSAGE: Final = (
 )
 
 
-class Range(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Range(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     cidrs: Annotated[list[str] | None, "spec.cidrs"]

@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers._plans import patch_status, reference_to
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
@@ -36,11 +36,7 @@ _PENDING_SECONDS: Final = 10.0
 Port = tuple[str, int]
 
 
-class Service(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Service(ObjectRow):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     type: Annotated[str | None, "spec.type"]
     ports: Annotated[list[dict[str, Any]] | None, "spec.ports"]
@@ -70,11 +66,7 @@ class Service(NamedTuple):
         return ports | {("TCP", self.health_port)} if self.health_port else ports
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     addresses: Annotated[list[dict[str, str]] | None, "status.addresses"]
@@ -91,11 +83,7 @@ class Node(NamedTuple):
         return found.get("ExternalIP") or found.get("InternalIP") or ""
 
 
-class Slice(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Slice(ObjectRow):
     endpoints: Annotated[list[dict[str, Any]] | None, "endpoints"]
 
 

@@ -2,38 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Annotated
 
 from knarr.client.protocol import Resource
-from knarr.controllers._plans import Row, patch_object
+from knarr.controllers._plans import patch_object
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.plan import Write
+from knarr.controllers.storage._rows import Volume
 
 
-class FinalizerRow(Row, Protocol):
-    @property
-    def revision(self) -> int: ...
-    @property
-    def deleted(self) -> str | None: ...
-    @property
-    def finalizers(self) -> list[str] | None: ...
+class FinalizerRow(ObjectRow):
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
 
 
-def awaits_finalizer(row: FinalizerRow, finalizer: str) -> bool:
+def awaits_finalizer(row: FinalizerRow | Volume, finalizer: str) -> bool:
     """Whether the object is deleted, and waits for this finalizer."""
     return row.deleted is not None and finalizer in (row.finalizers or ())
 
 
-def protect(resource: Resource, row: FinalizerRow, finalizer: str) -> list[Write]:
+def protect(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> list[Write]:
     """Adds the finalizer if it is missing, as after `kubectl replace`. A deleted object cannot get one."""
     if row.deleted is not None or finalizer in (row.finalizers or ()):
         return []
     return [_set_finalizers(resource, row, [*(row.finalizers or ()), finalizer])]
 
 
-def unprotect(resource: Resource, row: FinalizerRow, finalizer: str) -> Write:
+def unprotect(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> Write:
     return _set_finalizers(resource, row, [each for each in row.finalizers or () if each != finalizer])
 
 
-def _set_finalizers(resource: Resource, row: FinalizerRow, finalizers: list[str]) -> Write:
+def _set_finalizers(resource: Resource, row: FinalizerRow | Volume, finalizers: list[str]) -> Write:
     body = {"metadata": {"finalizers": finalizers or None}}
     return patch_object(resource, row, body, revision=row.revision, missing_ok=True)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers._plans import patch_object
-from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.declare import ObjectRow, Views
 from knarr.controllers.runtime.plan import Write
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
@@ -20,20 +20,13 @@ _CLASS: Final = "volume.beta.kubernetes.io/storage-class"
 _IS_DEFAULT: Final = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    created: Annotated[str | None, "metadata.creationTimestamp"]
+class StorageRow(ObjectRow):
+    """The fields that claims and volumes have in common."""
+
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
     spec: Annotated[dict[str, Any] | None, "spec"]
     phase: Annotated[str | None, "status.phase"]
-    capacity: Annotated[dict[str, str] | None, "status.capacity"]
-    volume_name: Annotated[str | None, "spec.volumeName"]
-    access_modes: Annotated[list[str] | None, "status.accessModes"]
-    attributes_class: Annotated[str | None, "status.currentVolumeAttributesClassName"]
 
     def has(self, annotation: str) -> bool:
         return annotation in (self.annotations or {})
@@ -45,12 +38,20 @@ class Claim(NamedTuple):
         return (self.spec or {}).get(field)
 
     @property
-    def requests(self) -> dict[str, str]:
-        return (self.get("resources") or {}).get("requests") or {}
-
-    @property
     def storage_class(self) -> str:
         return self.annotation(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
+
+
+class Claim(StorageRow):
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    capacity: Annotated[dict[str, str] | None, "status.capacity"]
+    volume_name: Annotated[str | None, "spec.volumeName"]
+    access_modes: Annotated[list[str] | None, "status.accessModes"]
+    attributes_class: Annotated[str | None, "status.currentVolumeAttributesClassName"]
+
+    @property
+    def requests(self) -> dict[str, str]:
+        return (self.get("resources") or {}).get("requests") or {}
 
     @property
     def names_class(self) -> bool:
@@ -58,31 +59,10 @@ class Claim(NamedTuple):
         return self.has(_CLASS) or self.get("storageClassName") is not None
 
 
-class Volume(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
-    spec: Annotated[dict[str, Any] | None, "spec"]
-    phase: Annotated[str | None, "status.phase"]
+class Volume(StorageRow):
     claimed_by: Annotated[str | None, "spec.claimRef.name"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     claimed_by_uid: Annotated[str | None, "spec.claimRef.uid"]
-
-    def has(self, annotation: str) -> bool:
-        return annotation in (self.annotations or {})
-
-    def annotation(self, annotation: str) -> str:
-        return (self.annotations or {}).get(annotation, "")
-
-    def get(self, field: str) -> Any:
-        return (self.spec or {}).get(field)
-
-    @property
-    def storage_class(self) -> str:
-        return self.annotation(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
 
     @property
     def is_free(self) -> bool:
@@ -112,11 +92,7 @@ class Volume(NamedTuple):
         return self.claim_key == (claim.namespace, claim.name) and self.claim_uid in ("", claim.uid)
 
 
-class StorageClass(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class StorageClass(ObjectRow):
     provisioner: Annotated[str | None, "provisioner"]
     reclaim: Annotated[str | None, "reclaimPolicy"]
     binding: Annotated[str | None, "volumeBindingMode"]
@@ -136,11 +112,7 @@ class StorageClass(NamedTuple):
         return self.binding == "WaitForFirstConsumer"
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     folder: Annotated[str | None, "metadata.annotations['knarr.dev/volumes']"]
     created_volumes: Annotated[str | None, "metadata.annotations['knarr.dev/created-volumes']"]

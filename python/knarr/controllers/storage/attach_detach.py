@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
@@ -27,7 +27,7 @@ from knarr.client.resources import (
     VOLUME_ATTACHMENTS,
 )
 from knarr.controllers._plans import delete_object, reference_to, requeue, with_kind
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
@@ -42,42 +42,26 @@ _RETRY_SECONDS: Final = 1.0
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     node: Annotated[str | None, "spec.nodeName"]
     volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
     phase: Annotated[str | None, "status.phase"]
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Claim(ObjectRow):
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
     spec: Annotated[dict[str, Any] | None, "spec"]
     phase: Annotated[str | None, "status.phase"]
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     in_use: Annotated[list[str] | None, "status.volumesInUse"]
     attached: Annotated[list[dict[str, str]] | None, "status.volumesAttached"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
 
 
-class Attachment(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Attachment(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     unique_name: Annotated[str | None, "metadata.annotations['knarr.dev/volume']"]
     node: Annotated[str | None, "spec.nodeName"]
@@ -86,11 +70,7 @@ class Attachment(NamedTuple):
     error: Annotated[str | None, "status.attachError.message"]
 
 
-class Driver(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Driver(ObjectRow):
     attach_required: Annotated[bool | None, "spec.attachRequired"]
 
 

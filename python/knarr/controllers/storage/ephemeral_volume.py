@@ -4,32 +4,24 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.controllers._plans import reference_to, with_kind
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.storage._rows import controller_uid
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Claim(ObjectRow):
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 

@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
 from knarr.controllers._plans import patch_object, reference_to
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
@@ -52,11 +52,7 @@ _PENDING: Final = ("status.phase", "Pending")
 _RECHECK_SECONDS: Final = 60.0
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
     phase: Annotated[str | None, "status.phase"]
     started: Annotated[str | None, "status.startTime"]

@@ -4,25 +4,19 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.client.resources import PERSISTENT_VOLUMES
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
-from knarr.controllers.storage._protection import awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
 
 FINALIZER: Final = "kubernetes.io/pv-protection"
 
 
-class Volume(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+class Volume(FinalizerRow):
     phase: Annotated[str | None, "status.phase"]
 
 

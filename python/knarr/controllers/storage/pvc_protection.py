@@ -4,37 +4,27 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
-from knarr.controllers.storage._protection import awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
 from knarr.controllers.storage._rows import controller_uid
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"
 _RETRY_SECONDS: Final = 5.0
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+class Claim(FinalizerRow):
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     node: Annotated[str | None, "spec.nodeName"]
     volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
     grace: Annotated[int | None, "metadata.deletionGracePeriodSeconds"]

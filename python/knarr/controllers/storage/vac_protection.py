@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
-from knarr.controllers.storage._protection import awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
 
 FINALIZER: Final = "kubernetes.io/vac-protection"
 _CLASS_FIELD: Final = "spec.volumeAttributesClassName"
@@ -22,30 +22,16 @@ _CLAIM_FIELDS: Final = (
 )
 
 
-class AttributesClass(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+class AttributesClass(FinalizerRow): ...
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Claim(ObjectRow):
     wanted: Annotated[str | None, "spec.volumeAttributesClassName"]
     current: Annotated[str | None, "status.currentVolumeAttributesClassName"]
     target: Annotated[str | None, "status.modifyVolumeStatus.targetVolumeAttributesClassName"]
 
 
-class Volume(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Volume(ObjectRow):
     current: Annotated[str | None, "spec.volumeAttributesClassName"]
 
 

@@ -26,7 +26,7 @@ from knarr.controllers._pods import (
     pods_per_plan_max,
     seconds_until_available,
 )
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
@@ -44,13 +44,9 @@ _POD_FIELDS: Final = (
 )
 
 
-class Owner(NamedTuple):
+class Owner(ObjectRow):
     """A ReplicaSet or a ReplicationController; their fields have the same names."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     generation: Annotated[int | None, "metadata.generation"]
     replicas: Annotated[int | None, "spec.replicas"]
@@ -60,11 +56,7 @@ class Owner(NamedTuple):
     status: Annotated[dict[str, Any] | None, "status"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
@@ -97,13 +89,9 @@ class ReadyGroup(NamedTuple):
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
 
 
-class OwnerParent(NamedTuple):
+class OwnerParent(ObjectRow):
     """The controller of an owner; needed only when pods are deleted."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 

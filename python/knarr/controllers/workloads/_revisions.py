@@ -11,14 +11,14 @@ import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import count
-from typing import Annotated, Any, Final, NamedTuple, Protocol
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, controlled_rows
-from knarr.controllers._plans import Row, delete_object, patch_object, with_kind
-from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
+from knarr.controllers._plans import delete_object, patch_object, with_kind
+from knarr.controllers.runtime.declare import Identity, ObjectRow, Views, Watch, paths_of
 from knarr.controllers.runtime.objects import adopt, controller_reference, safe_encode_hash
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
@@ -26,11 +26,7 @@ from knarr.controllers.runtime.wakes import ItsController, SelectedBy
 _PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
 
 
-class Revision(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int  # the object's resourceVersion
+class Revision(ObjectRow):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     number: Annotated[int | None, "revision"]  # the template's revision number
@@ -48,17 +44,22 @@ class Revision(NamedTuple):
         return (self.labels or {}).get(label, self.name)
 
 
-class RevisionOwner(Row, Protocol):
-    """The fields of a StatefulSet or a DaemonSet that are read here."""
+class RevisionOwner(ObjectRow):
+    """The fields that StatefulSets and DaemonSets have in common."""
+
+    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    generation: Annotated[int | None, "metadata.generation"]
+    annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
+    selector: Annotated[dict[str, Any] | None, "spec.selector"]
+    spec: Annotated[dict[str, Any] | None, "spec"]
+    status: Annotated[dict[str, Any] | None, "status"]
+
+    def spec_field(self, field: str) -> Any:
+        return (self.spec or {}).get(field)
 
     @property
-    def annotations(self) -> dict[str, str] | None: ...
-    @property
-    def selector(self) -> dict[str, Any] | None: ...
-    @property
-    def spec(self) -> dict[str, Any] | None: ...
-    @property
-    def status(self) -> dict[str, Any] | None: ...
+    def min_ready(self) -> int:
+        return int(self.spec_field("minReadySeconds") or 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +124,7 @@ def ensure_latest_revision(
 ) -> LatestRevision:
     """The revision of the current template. It is created if there is none. If the set returned to an old template, its
     revision gets the highest number. label: the label with a revision's hash."""
-    template = (found.spec or {}).get("template") or {}
+    template = found.spec_field("template") or {}
     data = revision_data(template)
     collisions = int((found.status or {}).get("collisionCount") or 0)
     number = max((row.number or 0 for row in revisions), default=0) + 1
@@ -158,7 +159,7 @@ def ensure_latest_revision(
 
 def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
     """Delete the oldest revisions in `past` beyond the history limit, except those named in `used`."""
-    limit = (found.spec or {}).get("revisionHistoryLimit")
+    limit = found.spec_field("revisionHistoryLimit")
     if limit is None or not 0 <= limit < len(past):
         return []
     unused = [row for row in past if row.name not in used]

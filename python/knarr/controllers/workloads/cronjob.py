@@ -19,7 +19,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers._ownership import in_same_namespace
 from knarr.controllers._plans import patch_status, reference_to, with_kind
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself
@@ -33,22 +33,14 @@ _CLOCK_SKEW_SECONDS: Final = 0.1  # added to each wait, because clocks differ
 _REPLACE, _START, _STATUS = range(3)
 
 
-class CronJob(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class CronJob(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     spec: Annotated[dict[str, Any] | None, "spec"]
     status: Annotated[dict[str, Any] | None, "status"]
 
 
-class ChildJob(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class ChildJob(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     scheduled: Annotated[str | None, f"metadata.annotations['{_SCHEDULED}']"]
     started: Annotated[str | None, "status.startTime"]

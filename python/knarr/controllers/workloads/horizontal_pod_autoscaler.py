@@ -28,7 +28,7 @@ from knarr.client.resources import (
 from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
 from knarr.controllers._plans import patch_status, reference_to
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -55,11 +55,7 @@ _FAILURE_MESSAGE: Final = "the HPA controller was unable to get the target's cur
 _RESOURCE_METRICS: Final = ("Resource", "ContainerResource")
 
 
-class Autoscaler(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Autoscaler(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     spec: Annotated[dict[str, Any], "spec"]
     status: Annotated[dict[str, Any] | None, "status"]

@@ -8,10 +8,10 @@ Without this, the pods of a deleted Job would never disappear. Source: kubernete
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -27,23 +27,15 @@ _ROUNDS: Final = 20
 _REQUEUE_SECONDS: Final = 0.1
 
 
-class JobOutcome(NamedTuple):
+class JobOutcome(ObjectRow):
     """The fields of a Job that tell when its pods have to be checked."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     complete: Annotated[str | None, "status.conditions[type=Complete].status"]
     failed: Annotated[str | None, "status.conditions[type=Failed].status"]
     manager: Annotated[str | None, "spec.managedBy"]
 
 
-class TrackedPod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class TrackedPod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]

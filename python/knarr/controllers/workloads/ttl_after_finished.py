@@ -4,22 +4,18 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
-from typing import Annotated, NamedTuple
+from typing import Annotated
 
 from knarr.client.resources import JOBS
 from knarr.controllers._plans import delete_object
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import time_or_none
 
 
-class FinishedJob(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class FinishedJob(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     keep: Annotated[int | None, "spec.ttlSecondsAfterFinished"]
     complete: Annotated[str | None, "status.conditions[type=Complete].status"]

@@ -7,12 +7,14 @@ Source: kubernetes `pkg/controller/daemon/{daemon_controller.go,util/daemonset_u
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS
 from knarr.controllers._pods import pod_from_template, seconds_until_available
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.workloads._revisions import RevisionOwner
 from knarr.pods import Placement, daemon_pod_spec
 
 REVISION: Final = "controller-revision-hash"
@@ -21,48 +23,26 @@ POD_GENERATION: Final = "pod-template-generation"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
-class DaemonSet(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    generation: Annotated[int | None, "metadata.generation"]
-    annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
-    selector: Annotated[dict[str, Any] | None, "spec.selector"]
-    spec: Annotated[dict[str, Any] | None, "spec"]
-    status: Annotated[dict[str, Any] | None, "status"]
+class DaemonSet(RevisionOwner):
     created: Annotated[str | None, "metadata.creationTimestamp"]
 
     @property
     def template(self) -> dict[str, Any]:
-        return (self.spec or {}).get("template") or {}
-
-    @property
-    def min_ready(self) -> int:
-        return int((self.spec or {}).get("minReadySeconds") or 0)
+        return self.spec_field("template") or {}
 
     @property
     def rolling(self) -> dict[str, Any] | None:
         """The limits of a rolling update; None: pods are replaced when somebody deletes them."""
-        strategy = (self.spec or {}).get("updateStrategy") or {}
+        strategy = self.spec_field("updateStrategy") or {}
         return None if strategy.get("type") == "OnDelete" else strategy.get("rollingUpdate") or {}
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Node(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]

@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 from datetime import datetime
 from functools import lru_cache
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.workloads._annotations import parse_number
 from knarr.controllers.workloads._deployment.template import equivalent, template_key
 from knarr.kits.text.timestamps import time_or_none
@@ -30,11 +31,7 @@ _INT32_MAX: Final = 2**31 - 1
 _HISTORY_MAX: Final = 2000  # maximum length of the revision history annotation
 
 
-class Deployment(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Deployment(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     generation: Annotated[int | None, "metadata.generation"]
     annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
@@ -58,11 +55,7 @@ class Deployment(NamedTuple):
         return None if value is None or value >= _INT32_MAX else int(value)
 
 
-class ReplicaSet(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class ReplicaSet(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     generation: Annotated[int | None, "metadata.generation"]
@@ -110,13 +103,9 @@ class ReplicaSet(NamedTuple):
         return not self.observed and min(self.status_count("availableReplicas"), self.replicas) > 0
 
 
-class Pod(NamedTuple):
+class Pod(ObjectRow):
     """A pod's phase, from which the Recreate strategy learns whether old pods are still running."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     phase: Annotated[str | None, "status.phase"]
 
 

@@ -21,8 +21,8 @@ from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers._plans import Row, patch_object, patch_status, reference_to
-from knarr.controllers.runtime.declare import Lens
+from knarr.controllers._plans import patch_object, patch_status, reference_to
+from knarr.controllers.runtime.declare import Lens, ObjectRow
 from knarr.controllers.runtime.objects import set_condition
 from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._job import backoff, indexes, policy
@@ -241,7 +241,7 @@ def accounting_writes(
     ]
 
 
-def remove_tracking_finalizer(pod: Row, group: int) -> Write:
+def remove_tracking_finalizer(pod: ObjectRow, group: int) -> Write:
     body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [TRACKING]}}
     return patch_object(PODS, pod, body, patch_type="strategic", group=group, missing_ok=True)
 

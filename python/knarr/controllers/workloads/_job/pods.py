@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.workloads import _annotations
 from knarr.kits.text.timestamps import time_or_none
@@ -21,11 +22,7 @@ _COUNT_MAX: Final = 2**31 - 1
 _PREFIX_MAX: Final = 58  # maximum length of a generated name without its random part
 
 
-class Job(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Job(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     selector: Annotated[dict[str, Any] | None, "spec.selector"]
     spec: Annotated[dict[str, Any] | None, "spec"]
@@ -45,13 +42,9 @@ class Job(NamedTuple):
         return bool((self.spec or {}).get("managedBy", CONTROLLER) == CONTROLLER)
 
 
-class Pod(NamedTuple):
+class Pod(ObjectRow):
     """The fields that are read for every pod in each reconcile; therefore there are only a few."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     completion: Annotated[str | None, f"metadata.annotations['{INDEX}']"]
@@ -85,13 +78,9 @@ class Pod(NamedTuple):
         return _annotations.parse_number(self.completion, -1)
 
 
-class PodDetail(NamedTuple):
+class PodDetail(ObjectRow):
     """More fields of a pod that is replaced or deleted."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     grace: Annotated[int | None, "metadata.deletionGracePeriodSeconds"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
@@ -107,13 +96,9 @@ class PodDetail(NamedTuple):
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
 
 
-class Outcome(NamedTuple):
+class Outcome(ObjectRow):
     """How a failed pod ended, for the policies that need it. Of other pods the view stores only `disrupted`."""
 
-    namespace: str
-    name: str
-    uid: str
-    revision: int
     conditions: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].conditions"]
     containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].containerStatuses"]
     init_containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].initContainerStatuses"]

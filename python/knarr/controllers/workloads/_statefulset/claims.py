@@ -8,7 +8,7 @@ kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
@@ -17,7 +17,7 @@ from knarr.codec import json_dumps
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
 from knarr.controllers._plans import patch_object, reference_to, with_kind
 from knarr.controllers._pods import PLAN_BYTES_MAX
-from knarr.controllers.runtime.declare import Outdated, Question, Views
+from knarr.controllers.runtime.declare import ObjectRow, Outdated, Question, Views
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._statefulset.pods import Member, StatefulSet, ordinal_of
@@ -30,11 +30,7 @@ _CONFLICT: Final = (  # as Kubernetes spells it
 )
 
 
-class Claim(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Claim(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 

@@ -8,12 +8,14 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from itertools import islice
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import STATEFUL_SETS
 from knarr.controllers._pods import pod_from_template
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.workloads._revisions import RevisionOwner
 
 REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"
@@ -23,21 +25,7 @@ _ORDINAL_MAX: Final = 2**32  # the first ordinal and the size have 31 bits each
 _MEMBER: Final = re.compile(r"(.*)-(0|[1-9][0-9]*)")
 
 
-class StatefulSet(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    generation: Annotated[int | None, "metadata.generation"]
-    annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
-    selector: Annotated[dict[str, Any] | None, "spec.selector"]
-    spec: Annotated[dict[str, Any] | None, "spec"]
-    status: Annotated[dict[str, Any] | None, "status"]
-
-    def spec_field(self, field: str) -> Any:
-        return (self.spec or {}).get(field)
-
+class StatefulSet(RevisionOwner):
     @property
     def replicas(self) -> int:
         value = self.spec_field("replicas")
@@ -47,10 +35,6 @@ class StatefulSet(NamedTuple):
     def start(self) -> int:
         """The first ordinal."""
         return int((self.spec_field("ordinals") or {}).get("start") or 0)
-
-    @property
-    def min_ready(self) -> int:
-        return int(self.spec_field("minReadySeconds") or 0)
 
     @property
     def ordered(self) -> bool:
@@ -76,11 +60,7 @@ class StatefulSet(NamedTuple):
         return controller_reference(STATEFUL_SETS, self.name, self.uid)
 
 
-class Pod(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
+class Pod(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     phase: Annotated[str | None, "status.phase"]
