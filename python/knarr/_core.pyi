@@ -153,7 +153,7 @@ class Encryption:
 
     def add_key(self, key: bytes) -> None: ...
     def key(self, id: str) -> bytes | None:
-        """A key that was added, or is being handed over to the holders of one."""
+        """Find a key by id, among the added keys and those that they can unwrap from the keyring."""
 
     def census(self) -> dict[str, int]:
         """The number of Secrets by the id of their key; "" stands for those that are not encrypted."""
@@ -168,7 +168,7 @@ class Encryption:
         """The records in which the masters coordinate, by name: value and revision."""
 
     def write(self, values: dict[str, bytes], expect: dict[str, int]) -> bool:
-        """Write such records atomically, if those of `expect` have these revisions (0: none)."""
+        """Write coordination records atomically, if each record in `expect` has the given revision (0: absent)."""
 
     def wait(self, seconds: float) -> None:
         """Wait until one of the records has changed or `wake` was called, counting from the previous wait."""
@@ -213,8 +213,7 @@ class Records:
 
 @final
 class Machinery:
-    """Verbs on objects in a store. types: the bytes of the committed table. Raises ValueError if the table is
-    damaged."""
+    """Executes API verbs on a store. `types` is the generated type table; a damaged one raises ValueError."""
 
     def __new__(cls, store: Store, types: bytes) -> Machinery: ...
     def add_kinds(self, kinds: Sequence[tuple[bytes, dict[str, Callable[..., Any]]]]) -> None:
@@ -325,8 +324,7 @@ class AuditQueue:
         """All events so far, the lost ones, and the bytes that wait."""
 
 def start_audit(gateway: Gateway, machinery: Machinery, policy: bytes, queues: Sequence[AuditQueue]) -> None:
-    """Audit the requests to both from now on. policy: a valid Policy as JSON. Raises ValueError if that has been done
-    before."""
+    """Start to audit requests. `policy` is a valid Policy as JSON. Raises ValueError if auditing is already on."""
 
 @final
 class Gateway:
@@ -418,7 +416,7 @@ class Gateway:
         `known`, or after `seconds` or a `stop`."""
 
     def serve_defined(self, revision: int) -> None:
-        """All definitions up to a revision are served now."""
+        """Report that all CustomResourceDefinitions up to this revision are now served."""
 
     def metrics(self) -> str:
         """The text of /metrics."""
@@ -512,7 +510,7 @@ class Snapshot:
     def __new__(cls, decoder: Decoder, seed: int = 0, configuration: bytes | None = None) -> Snapshot: ...
     @staticmethod
     def kinds() -> list[str]:
-        """The kinds that matter: `replicasets.apps`."""
+        """The resources that affect scheduling, such as `replicasets.apps`."""
 
     def fork(self) -> Snapshot:
         """A copy."""
@@ -528,13 +526,13 @@ class Snapshot:
         """Namespace and name of the pods without a node, sorted by priority."""
 
     def decide(self, pods: list[Any], opinions: list[_Opinion]) -> _Decided:
-        """Raises ValueError if there would be two pods of one name."""
+        """Schedule new pods. Raises ValueError if a name is taken."""
 
     def decide_waiting(self, count: int, opinions: list[_Opinion]) -> _Decided:
-        """Decide about the first pods that wait."""
+        """Schedule the first `count` pending pods."""
 
     def decide_alike(self, template: Any, cpu: bytes, memory: bytes) -> _Decided:
-        """Decide about copies of a pod; cpu, memory: an int64 for each."""
+        """Schedule copies of a pod. `cpu` and `memory` hold one int64 per copy."""
 
     def explain(
         self, namespace: str, name: str
@@ -670,13 +668,13 @@ class Forwarder:
         """Set the current masters, each as ADDRESS:PORT. Raises ValueError."""
 
     def set_serving(self, masters: Sequence[str]) -> None:
-        """Set those that the cluster lists as serving. Nodes spread over these. Raises ValueError."""
+        """Set the masters that are serving, over which nodes spread their connections. Raises ValueError."""
 
     def set_group(self, id: str, recoveries: int, founded: int) -> None:
         """Use only masters of this group or a later one. Call it before `serve`."""
 
     def group(self) -> tuple[str, int, int] | None:
-        """The latest group of which a master was ready."""
+        """The newest group in which a master has been seen ready."""
 
     def chosen(self) -> str | None:
         """The master for new connections; None while no master responds."""
@@ -702,7 +700,7 @@ itself."""
 
 @final
 class Pending:
-    """A call under way."""
+    """A handle for cancelling a call in progress."""
 
     def cancel(self) -> None: ...
 
@@ -757,10 +755,10 @@ class Transport:
     def stream(
         self, on: _On, path: str, *, accept: str = "application/json", timeout: float = 60.0, lines: bool = False
     ) -> Any:
-        """The result is a Chunks."""
+        """Start a streaming GET. The result is a `Chunks`."""
 
     def socket(self, on: _On, path: str, protocols: str) -> Any:
-        """The result is a Channels."""
+        """Open a WebSocket. The result is a `Channels`."""
 
     def follow(
         self,
@@ -821,7 +819,7 @@ class HollowNodes:
     @property
     def changes(self) -> int: ...
     def take(self) -> list[_Told]:
-        """The number of renewals since the last call."""
+        """The results of the Lease renewals since the last call."""
 
     def stop(self) -> None: ...
 
@@ -847,7 +845,7 @@ class Volley:
     def begun(self) -> int: ...
     @property
     def ended(self) -> bool:
-        """Call this before take(), so that no result is missed."""
+        """Whether all requests have finished. Read it before `take`, so that no result is missed."""
 
     @property
     def silence(self) -> float:
@@ -899,7 +897,7 @@ class Chunks:
     """A response that is read in pieces: bytes, or with `lines` lists of objects; None at the end."""
 
     def next(self, on: _On, timeout: float | None = None) -> Any:
-        """timeout: after this many seconds without data, the result is empty."""
+        """Read the next piece. The result is empty after `timeout` seconds without data."""
 
 @final
 class Channels:
@@ -910,7 +908,7 @@ class Channels:
     def next(self, on: _On) -> Any: ...
     def send(self, on: _On, channel: int, data: bytes) -> Any: ...
     def close_channel(self, on: _On, channel: int) -> Any:
-        """False if the protocol does not support this."""
+        """Close one channel. The result is False if the protocol does not support that."""
 
     def close(self, on: _On) -> Any: ...
 
@@ -1042,7 +1040,8 @@ class JsonPath:
 
     def __new__(cls, template: str) -> JsonPath: ...
     def find(self, data: Any, allow_missing: bool) -> list[list[Any]]:
-        """What each part finds. Raises IndexError, ValueError, or TypeError("slice" or "filter", the value)."""
+        """The matches of each part of the template. Raises IndexError, ValueError, or TypeError("slice" or "filter",
+        the value)."""
 
 def unquoted(text: str) -> str | None:
     """The content of quoted text with Go's escapes. None if it is invalid."""
@@ -1083,7 +1082,7 @@ class YamlNode:
     def kind(self) -> Literal["scalar", "sequence", "mapping"]: ...
     @property
     def line(self) -> int:
-        """Counts from 1."""
+        """The line number, starting at 1."""
     @property
     def text(self) -> str:
         """A scalar before it is resolved, such as `007` or `no`. Empty for a collection."""
@@ -1132,10 +1131,10 @@ class SpdySession:
 
     def accept(self, stream: int) -> None: ...
     def data(self, stream: int, data: bytes) -> bool:
-        """False: this direction is already closed."""
+        """Queue data for a stream. Returns False if its sending side is closed."""
 
     def finish(self, stream: int) -> None:
-        """Close this direction."""
+        """Close a stream's sending side."""
 
 @final
 class CronSchedule:
@@ -1194,7 +1193,7 @@ class LogFilter:
 
 @final
 class LogLabels:
-    """As many of a pod's labels as are stored. Its containers share them."""
+    """A pod's labels, truncated to the log store's limit. Its containers share them."""
 
     def __new__(cls, labels: dict[str, str]) -> LogLabels: ...
     def __eq__(self, other: object, /) -> bool: ...

@@ -276,7 +276,7 @@ def aggregated_discovery(
     }
 
 
-def accepted_form(accept: str) -> str:
+def negotiate_format(accept: str) -> str:
     """The first supported discovery format in an Accept header: `v2`, `v2beta1`, or "" for the legacy documents."""
     for media in accept.split(","):
         name, *parameters = (part.strip() for part in media.split(";"))

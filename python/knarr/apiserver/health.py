@@ -51,7 +51,7 @@ LOG_BLOCKED_SECONDS_MAX = 120.0
 
 
 class HealthChecks:
-    """The checks of a starting server, and the thread of the check `log`."""
+    """Reports the start-up steps as health checks, and periodically checks that logging is not blocked."""
 
     def __init__(self, gateway: _core.Gateway) -> None:
         self._gateway = gateway

@@ -68,11 +68,11 @@ class TypeChecker:
     def check(self, policy: Object) -> list[Object]:
         """The policy's `expressionWarnings`."""
         schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
-        typed = [
+        kind_schemas = [
             (format_gvk(kind), json.dumps(schemas.of(kind)).encode())
             for kind in matching_kinds(policy, self._registry.kinds)
         ]
-        if not typed:
+        if not kind_schemas:
             return []
         wanted = policy["spec"].get("paramKind") or {}
         group, _, version = wanted.get("apiVersion", "").rpartition("/")
@@ -80,7 +80,7 @@ class TypeChecker:
         for kind in self._registry.kinds:
             if (kind["group"], kind["version"], kind["kind"]) == (group, version, wanted.get("kind")):
                 params = json.dumps(schemas.of(kind)).encode()
-        found = _core.check_types(json.dumps(policy).encode(), typed, params)
+        found = _core.check_types(json.dumps(policy).encode(), kind_schemas, params)
         return [{"fieldRef": field, "warning": warning} for field, warning in found]
 
 
@@ -132,21 +132,21 @@ class Schemas:
         return schema | {"type": "object", "properties": properties}
 
 
-def inline_references(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
+def inline_references(schema: Object, definitions: Mapping[str, Object], ancestors: tuple[str, ...] = ()) -> Object:
     """Replace references by their definitions. A recursive reference becomes an object without fields."""
     if "$ref" in schema:
         name = schema["$ref"].removeprefix(_PREFIX)
-        if name in above:
+        if name in ancestors:
             return {"type": "object"}
-        return inline_references(definitions[name], definitions, (*above, name))
+        return inline_references(definitions[name], definitions, (*ancestors, name))
     out = dict(schema)
     if schema.get("format") == "int-or-string":
         out["x-kubernetes-int-or-string"] = True
     if "properties" in schema:
         out["properties"] = {
-            key: inline_references(each, definitions, above) for key, each in schema["properties"].items()
+            key: inline_references(each, definitions, ancestors) for key, each in schema["properties"].items()
         }
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
-            out[key] = inline_references(schema[key], definitions, above)
+            out[key] = inline_references(schema[key], definitions, ancestors)
     return out

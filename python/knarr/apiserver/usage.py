@@ -40,7 +40,7 @@ _SAMPLE_GAP_SECONDS: Final = 1.0  # The delay before a second sample, if there i
 _TIMEOUT: Final = 5.0  # seconds
 _PARALLEL_READS: Final = 32
 _BATCH: Final = 512  # nodes whose first and second samples are taken together
-_READS_PER_SECOND: Final = 100  # with more nodes than this allows, metrics stay fresh for longer
+_READS_PER_SECOND: Final = 100  # A large cluster caches metrics longer, to stay below this rate.
 _WAIT_SECONDS: Final = 15.0  # How long a request waits for nodes without metrics.
 _PORT: Final = 10250
 _VALUE_MAX: Final = 2**63
@@ -134,33 +134,39 @@ class UsageCache:
         self._sleep = sleep
         self._samples: dict[str, tuple[Sample | None, Sample]] = {}
         self._reading: set[str] = set()
-        self._silent: dict[str, float] = {}  # When each node last failed to respond.
+        self._failed_at: dict[str, float] = {}  # When each node last failed to respond.
         self._changed = threading.Condition()
-        self._fresh, self._recent = _CACHE_SECONDS, _AVERAGE_SECONDS_MAX
+        self._cache_seconds, self._retention_seconds = _CACHE_SECONDS, _AVERAGE_SECONDS_MAX
 
     def of(self, nodes: Iterable[Object]) -> dict[str, NodeUsage]:
         """The usage by node name. Nodes that do not respond in time are omitted."""
         wanted = {node["metadata"]["name"]: node for node in nodes}
         with self._changed:
-            self._fresh = max(_CACHE_SECONDS, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
-            self._recent = max(_AVERAGE_SECONDS_MAX, 3 * self._fresh)
+            self._cache_seconds = max(_CACHE_SECONDS, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
+            self._retention_seconds = max(_AVERAGE_SECONDS_MAX, 3 * self._cache_seconds)
             now = time.monotonic()
-            self._silent = {name: at for name, at in self._silent.items() if now - at < self._recent}
-            just_failed = {name for name, at in self._silent.items() if now - at < self._fresh}
+            self._failed_at = {name: at for name, at in self._failed_at.items() if now - at < self._retention_seconds}
+            just_failed = {name for name, at in self._failed_at.items() if now - at < self._cache_seconds}
             idle = wanted.keys() - self._reading - just_failed  # concurrent requests share one sample
-            stale = {name: wanted[name] for name in idle if not self._has_samples_within(name, self._fresh)}
+            stale = {name: wanted[name] for name in idle if not self._has_samples_within(name, self._cache_seconds)}
             self._reading.update(stale)
-            later = {name: node for name, node in stale.items() if len(stale) > _PARALLEL_READS or name in self._silent}
+            later = {
+                name: node for name, node in stale.items() if len(stale) > _PARALLEL_READS or name in self._failed_at
+            }
         if later:
             _in_background(partial(self._refresh, later))
         if awaited := {name: node for name, node in stale.items() if name not in later}:
             self._refresh(awaited)
         with self._changed:
             missing = {
-                name for name in wanted.keys() - self._silent.keys() if not self._has_samples_within(name, self._recent)
+                name
+                for name in wanted.keys() - self._failed_at.keys()
+                if not self._has_samples_within(name, self._retention_seconds)
             }
             self._changed.wait_for(lambda: missing.isdisjoint(self._reading), _WAIT_SECONDS)
-            pairs = {name: self._samples[name] for name in wanted if self._has_samples_within(name, self._recent)}
+            pairs = {
+                name: self._samples[name] for name in wanted if self._has_samples_within(name, self._retention_seconds)
+            }
         return {name: usage_between(before, after) for name, (before, after) in pairs.items() if before is not None}
 
     def _has_samples_within(self, name: str, seconds: float) -> bool:
@@ -182,7 +188,7 @@ class UsageCache:
     def _finish_reading(self, names: list[str]) -> None:
         with self._changed:
             self._reading.difference_update(names)
-            oldest = time.monotonic() - self._recent
+            oldest = time.monotonic() - self._retention_seconds
             self._samples = {name: pair for name, pair in self._samples.items() if pair[1].at > oldest}
             self._changed.notify_all()
 
@@ -194,10 +200,10 @@ class UsageCache:
             for name, sample in samples.items():
                 _, last = self._samples.pop(name, (None, None))
                 if sample is None:
-                    self._silent[name] = time.monotonic()
+                    self._failed_at[name] = time.monotonic()
                 else:
-                    self._silent.pop(name, None)
-                    recent = last if last is not None and sample.at - last.at < self._recent else None
+                    self._failed_at.pop(name, None)
+                    recent = last if last is not None and sample.at - last.at < self._retention_seconds else None
                     self._samples[name] = (recent, sample)
             return {name: node for name, node in nodes.items() if name in self._samples and not self._samples[name][0]}
 
@@ -235,10 +241,10 @@ def fetch_metrics(pki_dir: str | None, node: Object) -> str:
     connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT, context=context)
     try:
         connection.request("GET", "/metrics/resource")
-        answer = connection.getresponse()
-        if answer.status != http.client.OK:
-            raise OSError(f"{host}:{port} answered {answer.status}")
-        return answer.read().decode(errors="replace")
+        response = connection.getresponse()
+        if response.status != http.client.OK:
+            raise OSError(f"{host}:{port} answered {response.status}")
+        return response.read().decode(errors="replace")
     except http.client.HTTPException as error:
         raise OSError(f"{host}:{port}: {error!r}") from None
     finally:

@@ -11,7 +11,7 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
 from knarr.cluster.config import Config
-from knarr.cluster.pki.key_file import check_key_directory, key_file, reporting_file_errors
+from knarr.cluster.pki.key_file import check_key_directory, key_file, translate_key_file_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
@@ -28,7 +28,7 @@ Status = dict[str, Any]
 
 def backup_keys(config: Config) -> bytes | None:
     """The key file for a backup, if there is one. Call this after saving the store. Raises Refusal, OSError."""
-    with reporting_file_errors():
+    with translate_key_file_errors():
         keys = key_file(config).load()
     return encryption_file.render(keys) if keys else None
 
@@ -39,7 +39,10 @@ def restore_keys(config: Config, content: bytes) -> None:
     make_directory(config.paths.pki, 0o700)
     file = key_file(config)
     # Put the copy beside the key file, so that the keys never touch another disk.
-    with reporting_file_errors(), tempfile.NamedTemporaryFile(dir=file.path.resolve().parent, prefix=".keys-") as copy:
+    with (
+        translate_key_file_errors(),
+        tempfile.NamedTemporaryFile(dir=file.path.resolve().parent, prefix=".keys-") as copy,
+    ):
         copy.write(content)
         copy.flush()
         file.add(encryption_file.read(Path(copy.name)))

@@ -65,7 +65,7 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
         raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")
     docker_runs = _docker_responds(local_docker_endpoint(config))
     if docker_runs and shutil.which("docker") is not None:
-        _run_builder("docker", "--host", _url(local_docker_endpoint(config)), "build", "--tag", name, folder)
+        _run_builder("docker", "--host", _socket_url(local_docker_endpoint(config)), "build", "--tag", name, folder)
         load_from_docker(config, name, nodes, say)
         return
     if shutil.which("buildah") is None:
@@ -87,7 +87,7 @@ def _docker_responds(endpoint: str) -> bool:
     return True
 
 
-def _url(endpoint: str) -> str:
+def _socket_url(endpoint: str) -> str:
     return endpoint if endpoint.startswith("unix://") else f"unix://{endpoint}"
 
 

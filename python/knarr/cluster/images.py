@@ -46,7 +46,7 @@ def load(config: Config, source: str, nodes: Sequence[str], say: Say) -> None:
     """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given ones. Returns once all
     Ready nodes have them. Raises Refusal."""
     require_image_store(config)
-    with translate_errors(), archive_of(config, source) as archive:
+    with translate_errors(), open_archive(config, source) as archive:
         asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say))
 
 
@@ -68,11 +68,11 @@ async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], 
         raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
 
 
-async def distribute(config: Config, made: list[Entry], say: Say) -> None:
+async def distribute(config: Config, new_entries: list[Entry], say: Say) -> None:
     """Add images to the list and wait for the nodes."""
     async with admin_client(config) as client:
-        await patch_image_list(client, {entry.key: entry.text() for entry in made})
-        for entry in made:
+        await patch_image_list(client, {entry.key: entry.text() for entry in new_entries})
+        for entry in new_entries:
             not_ready = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
             say(f"{entry.name} is on {'its nodes' if entry.nodes else 'all nodes'}")
             if not_ready:
@@ -107,7 +107,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
 
 
 def nodes_lacking(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
-    """The names of the Ready nodes that lack the image, and those of the other nodes that lack it."""
+    """The names of the nodes that lack the image: first the Ready ones, then the others."""
     waiting: tuple[list[str], list[str]] = ([], [])
     for node in nodes:
         if entry.is_for(node["metadata"]["name"]) and has_real_runtime(node) and not has_image(node, entry):
@@ -194,7 +194,7 @@ def require_image_store(config: Config) -> None:
 
 
 @contextmanager
-def archive_of(config: Config, source: str) -> Iterator[Path]:
+def open_archive(config: Config, source: str) -> Iterator[Path]:
     """The archive as a file; standard input is stored in a temporary file."""
     if source != "-":
         yield Path(source)

@@ -287,7 +287,7 @@ def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
         raise Refusal(refusal.message, f"see `journalctl -u {unit.name}`") from None
 
 
-def units_of(directory: str) -> set[systemd.Unit]:
+def find_units(directory: str) -> set[systemd.Unit]:
     """The units that would restart a supervisor of this data directory."""
     found = [systemd.installed_unit(directory), *map(systemd.unit_of, find_by_command_line("up", directory))]
     return {unit for unit in found if unit is not None}
@@ -295,7 +295,7 @@ def units_of(directory: str) -> set[systemd.Unit]:
 
 def disable_units(directory: str, say: Say) -> None:
     """Keep the cluster from starting at boot."""
-    for unit in units_of(directory):
+    for unit in find_units(directory):
         if unit.set_enabled(False):
             say(f"{unit.name} disabled")
 
@@ -334,7 +334,7 @@ def stop_servers(config: Config, say: Say) -> None:
     """Stop the supervisor and the roles, including those left by an earlier supervisor, recorded or not."""
     supervisor = supervisor_of(config)
     supervisors = [*([supervisor] if supervisor else []), *find_by_command_line("up", config.data_dir)]
-    for unit in units_of(config.data_dir):
+    for unit in find_units(config.data_dir):
         unit.stop()
     for each in supervisors:
         each.end(DOWN_SECONDS_MAX)
@@ -389,7 +389,7 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
         return False
 
     disable_units(directory, say)
-    for unit in units_of(directory):
+    for unit in find_units(directory):
         unit.stop()
     for role in ("up", *reversed(ROLES)):
         for process in find_by_command_line(role, directory):

@@ -1,7 +1,7 @@
 """`knarr keys`: takes a rotation through its stages (rotation_state.py), and says who has not followed.
 
-It keeps nothing but the cluster's Secret, and writes that only if nobody else has since it was read. So it can be
-killed at any moment, and continued on any master.
+Its only state is the cluster's Secret, which it updates by compare-and-swap. So the command can be killed at any
+moment, and continued on any master.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def read_published(config: Config) -> PublishedState:
         secret = call(config, "GET", f"{SECRETS}/{SECRET}")
     except NotFound:
         secret = None
-    document = rotation_state.document_in(secret)
+    document = rotation_state.rotation_document(secret)
     try:
         is_own = document == rotation_state.local_document(pki)
         state = rotation_state.parse(document) if is_own else keyring.verify_state(pki, document)

@@ -85,7 +85,7 @@ def host_file(directory: str) -> ConfigFile:
 def configure(request: RequestedSettings, say: Say) -> Config:
     """The settings to start with. Raises Refusal."""
     with request.locating_errors():
-        config = security.with_files_read(resolve_config(request.data_dir, request.values), say)
+        config = security.load_security_files(resolve_config(request.data_dir, request.values), say)
         if not saved_settings(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
@@ -124,7 +124,7 @@ def preview_config(request: RequestedSettings, say: Say) -> Config:
         return configure(request, say)
     role = "master" if request.values.get("master") else "node"
     with request.locating_errors():
-        return security.with_files_read(resolve_config(request.data_dir, {**request.values, "role": role}), say)
+        return security.load_security_files(resolve_config(request.data_dir, {**request.values, "role": role}), say)
 
 
 def with_current_address(config: Config, say: Say) -> Config:

@@ -18,7 +18,7 @@ from knarr.cluster import store_guard
 from knarr.cluster.api import group_record
 from knarr.cluster.api.group_record import Group, Record
 from knarr.cluster.config import Config, load, with_defaults, write_private
-from knarr.cluster.hosts.recovery import begin_group
+from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
@@ -111,7 +111,7 @@ def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: S
     finally:
         saved.unlink(missing_ok=True)
     with_defaults(config, store_settings.ETCD_FIELDS).save()
-    begin_group(config, group_record.successor(new_id, latest_group(config)), [])
+    record_new_group(config, group_record.successor(new_id, latest_group(config)), [])
     took = f"{time.monotonic() - begun:.1f} s"
     say(f"{records} records copied and compared in {took}, each with its revision; revision {revision}")
     say(f"start the cluster with `knarr up`; the old data stays in etcd under {config.store_prefix}")

@@ -140,7 +140,7 @@ def duplicate_error(name: str, address: str) -> Refusal:
 
 
 def required_checkpoint(config: Config) -> tuple[int, int, int] | None:
-    """What the embedded store must hold, in the form of `_core.Store.open`."""
+    """The cluster id, member id and applied index that the embedded store must have, for `_core.Store.open`."""
     record = group_record.read(config)
     if record is None or not record.member or config.store:
         return None

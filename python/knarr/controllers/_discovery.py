@@ -15,20 +15,20 @@ def find_resource(views: Views, reference: Object) -> Resource | None:
     group, _, version = (quote(part, safe="") for part in reference.get("apiVersion", "").rpartition("/"))
     kind = reference["kind"]
     if not group:
-        return _resource_in(views, "", "v1", kind)
-    if resource := _resource_in(views, group, version, kind):
+        return _find_in_version(views, "", "v1", kind)
+    if resource := _find_in_version(views, group, version, kind):
         return resource
     (served,) = views.ask(Question(f"/apis/{group}"))
     versions = [] if isinstance(served, ApiError) else served.get("versions") or []
-    return next(filter(None, (_resource_in(views, group, each["version"], kind) for each in versions)), None)
+    return next(filter(None, (_find_in_version(views, group, each["version"], kind) for each in versions)), None)
 
 
-def has_scale(views: Views, resource: Resource) -> bool:
+def has_scale_subresource(views: Views, resource: Resource) -> bool:
     listed = _discover_resources(views, resource.group, resource.version)
     return any(one["name"] == f"{resource.plural}/scale" and one["kind"] == "Scale" for one in listed)
 
 
-def _resource_in(views: Views, group: str, version: str, kind: str) -> Resource | None:
+def _find_in_version(views: Views, group: str, version: str, kind: str) -> Resource | None:
     listed = _discover_resources(views, group, version)
     plural = next((one["name"] for one in listed if one["kind"] == kind and "/" not in one["name"]), None)
     return None if plural is None else Resource(group, version, plural, kind)

@@ -22,8 +22,8 @@ def in_same_namespace(owner: ObjectRow, rows: Iterable[R]) -> list[R]:
 
 
 def controlled_rows(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
-    """Like `in_same_namespace`, for kinds with free-form JSON. Other namespaces are not even decoded, which could
-    fail. The controller must also watch the kind as `Identity`."""
+    """The rows in a namespace that an owner controls. Rows in other namespaces are never decoded, because their
+    free-form JSON could make that fail. The controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 

@@ -27,11 +27,11 @@ def pods_per_plan_max(template: object, extra_bytes: int = 0) -> int:
 def pod_from_template(template: dict[str, Any] | None, owner: Object) -> Object:
     """Build a pod from a template. `owner` is the reference to its controller, whose name prefixes the pod's."""
     template = template or {}
-    given = template.get("metadata") or {}
+    template_meta = template.get("metadata") or {}
     metadata: Object = {"generateName": f"{owner['name']}-", "ownerReferences": [owner]}
     for field in ("labels", "annotations", "finalizers"):
-        if given.get(field):
-            metadata[field] = given[field]
+        if template_meta.get(field):
+            metadata[field] = template_meta[field]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.get("spec") or {}}
 
 
@@ -49,7 +49,7 @@ def seconds_until_available(ready: str | None, since: str | None, min_ready: int
 
 
 def resolve_percentage(value: int | str | None, total: int) -> int:
-    """An IntOrString, applied to a total and rounded up."""
+    """Convert a count or a percentage of `total` to a count, rounding up."""
     if isinstance(value, str):
         return math.ceil(int(value.removesuffix("%")) * total / 100)
     return int(value or 0)

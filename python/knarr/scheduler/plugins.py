@@ -60,12 +60,12 @@ class PluginRunner:
     def evaluate(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[PluginResult]:
         """Run the plugin on the pods that it concerns. In `nodes`, None stands for a removed node."""
         present = [index for index, node in enumerate(nodes) if node is not None]
-        shown = [nodes[index] for index in present]
+        present_nodes = [nodes[index] for index in present]
 
         def work(indexes: list[int]) -> PluginResult:
-            plugin, asked = self._plugin, [pods[number] for number in indexes]
-            fits = _encode_table(plugin.filter(asked, shown), len(asked), present, len(nodes), bool)
-            scores = _encode_table(plugin.score(asked, shown), len(asked), present, len(nodes), _encode_score)
+            plugin, batch = self._plugin, [pods[number] for number in indexes]
+            fits = _encode_table(plugin.filter(batch, present_nodes), len(batch), present, len(nodes), bool)
+            scores = _encode_table(plugin.score(batch, present_nodes), len(batch), present, len(nodes), _encode_score)
             return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, indexes, fits, scores
 
         def failed(indexes: list[int], why: str) -> PluginResult:

@@ -152,10 +152,10 @@ class Snapshot:
             part = order[start:end]
             given: list[PluginResult] = []
             for runner in self._runners:
-                asked = [objects[index] for index in part]
-                given += runner.evaluate(asked, [self._nodes.get(name) for name in nodes])
-            made, why, gone = decide(part, given)
-            for index, position in zip(part, memoryview(made).cast("i"), strict=True):
+                batch = [objects[index] for index in part]
+                given += runner.evaluate(batch, [self._nodes.get(name) for name in nodes])
+            packed_positions, why, gone = decide(part, given)
+            for index, position in zip(part, memoryview(packed_positions).cast("i"), strict=True):
                 positions[index] = position
             reasons |= {part[number]: reason for number, reason in why.items()}
             evicted += [Evicted(*pod) for pod in gone]
@@ -168,11 +168,11 @@ class Snapshot:
             raise TypeError("cpu and memory are given together, with one Pod")
         if self._runners:
             raise ValueError("plugins need a Pod object for each pod, not cpu and memory")
-        made, reasons, gone = self._core.decide_alike(
+        packed_positions, reasons, gone = self._core.decide_alike(
             self._priorities.resolve(dict(pod)), _pack_int64(cpu), _pack_int64(memory)
         )
         namespace, name = _namespaced_name(pod)
-        positions = memoryview(made).cast("i")
+        positions = memoryview(packed_positions).cast("i")
         names = [(namespace, f"{name}-{number}") for number in range(len(positions))]
         return Plan(names, self._core.nodes(), positions, reasons, [Evicted(*pod) for pod in gone])
 

@@ -150,10 +150,10 @@ def test_aggregated() -> None:
 def test_accept() -> None:
     aggregated = "application/json;g=apidiscovery.k8s.io;v={};as=APIGroupDiscoveryList"
     client_go = ",".join([aggregated.format("v2"), aggregated.format("v2beta1"), "application/json"])
-    assert discovery.accepted_form(client_go) == "v2"
-    assert discovery.accepted_form(aggregated.format("v3") + "," + aggregated.format("v2beta1")) == "v2beta1"
-    assert discovery.accepted_form("application/json," + aggregated.format("v2")) == ""
-    assert discovery.accepted_form("") == ""
+    assert discovery.negotiate_format(client_go) == "v2"
+    assert discovery.negotiate_format(aggregated.format("v3") + "," + aggregated.format("v2beta1")) == "v2beta1"
+    assert discovery.negotiate_format("application/json," + aggregated.format("v2")) == ""
+    assert discovery.negotiate_format("") == ""
 
 
 def test_versions_in_order() -> None:

@@ -34,7 +34,7 @@ from typing import Any
 
 from knarr._core import View
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Controller, bind, keys_of, subscribe, union
+from knarr.controllers.runtime.declare import Controller, bind, keys_to_wake, subscribe, union
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
 
@@ -187,7 +187,7 @@ class Lagging(World):
         for controller, watched, subscription, wakes in self.subscriptions:
             if (controller.name, watched) == (name, resource) and (keys := feed.view.take(subscription)):
                 if isinstance(wakes, Every):
-                    keys = keys_of(wakes, self.views[name][wakes.row])
+                    keys = keys_to_wake(wakes, self.views[name][wakes.row])
                 self._again |= {(name, key) for key in keys}
 
     def _begin(self, key: Key) -> None:

@@ -24,7 +24,7 @@ from knarr.controllers.runtime.declare import (
     Question,
     Unanswered,
     bind,
-    keys_of,
+    keys_to_wake,
     subscribe,
     union,
 )
@@ -160,7 +160,9 @@ class World:
         for controller, resource, subscription, wakes in self.subscriptions:
             for key in self.sources[resource].take(subscription):
                 if isinstance(wakes, Every):
-                    keys |= {(controller.name, each) for each in keys_of(wakes, self.views[controller.name][wakes.row])}
+                    keys |= {
+                        (controller.name, each) for each in keys_to_wake(wakes, self.views[controller.name][wakes.row])
+                    }
                 else:
                     keys.add((controller.name, key))
         return sorted(keys)

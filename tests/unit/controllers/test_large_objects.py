@@ -110,7 +110,7 @@ def test_a_template_is_hashed_once_for_all_collisions() -> None:
 def test_the_longest_revision_history_is_cut_to_whole_entries() -> None:
     (found,) = workload(DEPLOYMENTS).views["deployment"][rollout.Deployment].all()
     current = {rollout.REVISION: "77", rollout.HISTORY: "12," * 80_000}
-    assert rollout.annotations_for(found, current, 78, exists=True)[rollout.HISTORY] == "12," * 666 + "77"
+    assert rollout.annotation_changes(found, current, 78, exists=True)[rollout.HISTORY] == "12," * 666 + "77"
 
 
 def test_the_last_of_many_missed_times_is_found_in_few_steps() -> None:

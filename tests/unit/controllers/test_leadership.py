@@ -53,7 +53,7 @@ def of(server: Server) -> Leadership:
 
 
 async def test_a_term_begins_when_the_views_have_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leadership, "_CATCH_UP", 0.02)
+    monkeypatch.setattr(leadership, "_CATCH_UP_SECONDS", 0.02)
     server = Server((0, 0), (7, 20), ConnectionFailed("the server starts again"), (8, 30))
     behind = Seen(10)
 

@@ -218,7 +218,7 @@ def test_deleting_pods_by_force_is_noticed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("skipped", "message"), [("confirm_unchanged", "against the policy"), ("wrongly_owned", "is left")]
+    ("skipped", "message"), [("confirm_unchanged", "against the policy"), ("members_with_stale_owners", "is left")]
 )
 def test_careless_owners_of_claims_are_noticed(skipped: str, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(claims, skipped, lambda *_: [])
@@ -274,7 +274,7 @@ def test_the_update_of_a_daemonset_stays_within_its_limits() -> None:
 
 @pytest.mark.parametrize("limit", ["maxUnavailable", "maxSurge"])
 def test_overlooking_nodes_in_mid_update_is_noticed(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    name = "_delete_first" if limit == "maxUnavailable" else "_create_first"
+    name = "_plan_without_surge" if limit == "maxUnavailable" else "_plan_with_surge"
     right = getattr(rollout, name)
 
     def faulty(pairs: dict[str, rollout.Pair], *rest: Any) -> rollout.Step:

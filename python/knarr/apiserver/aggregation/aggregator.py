@@ -25,7 +25,7 @@ from knarr.kits.prometheus import Counter, Family, Sample
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The additions of APIServices to discovery and OpenAPI. An unavailable server is None in `remote`."""
+    """What APIServices add to discovery and OpenAPI. An unavailable server is None in `remote`."""
 
     generation: int = 0
     priorities: Mapping[GroupVersion, Priority] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """Downloads the discovery and OpenAPI documents of an aggregated server.
 
-What is merged into a document that all clients read is checked first: one malformed entry would make them reject all
-of it. Source: kube-aggregator `pkg/apiserver/handler_discovery.go`, `pkg/controllers/{openapi,openapiv3}`.
+They are validated before they are merged, because one malformed entry would make clients reject the whole merged
+document. Source: kube-aggregator `pkg/apiserver/handler_discovery.go`, `pkg/controllers/{openapi,openapiv3}`.
 """
 
 from __future__ import annotations

@@ -120,16 +120,16 @@ def ensure_policy(local: Local) -> None:
 
 
 def add_missing_entries(found: Object, wanted: Object) -> Object | None:
-    """`found` with the rules or subjects of `wanted` that it lacks; None where it lacks none."""
+    """Return `found` with the missing rules or subjects of `wanted` added, or None if nothing is missing."""
     field = "subjects" if "roleRef" in wanted else "rules"
     if wanted.get("aggregationRule"):
         return None  # The aggregation controller owns this role's rules.
-    lacking = [each for each in wanted.get(field, []) if each not in (found.get(field) or [])]
-    if not lacking:
+    missing = [each for each in wanted.get(field, []) if each not in (found.get(field) or [])]
+    if not missing:
         return None
     # Items of a list have no apiVersion and kind.
-    named = {key: wanted[key] for key in ("apiVersion", "kind")}
-    return found | named | {field: [*(found.get(field) or []), *lacking]}
+    type_meta = {key: wanted[key] for key in ("apiVersion", "kind")}
+    return found | type_meta | {field: [*(found.get(field) or []), *missing]}
 
 
 def service_range(services: IPv4Network | IPv6Network) -> Object:

@@ -49,14 +49,14 @@ def controller_roles() -> list[Object]:
 
 def parse_role(words: list[str]) -> Object:
     name, *rest = words
-    made = new_object("ClusterRole", "Role", name)
+    parsed = new_object("ClusterRole", "Role", name)
     if "<-" in rest:
         at = rest.index("<-")
         key, value = rest[at + 1].split("=")
-        made["aggregationRule"] = {"clusterRoleSelectors": [{"matchLabels": {key: value}}]}
+        parsed["aggregationRule"] = {"clusterRoleSelectors": [{"matchLabels": {key: value}}]}
         rest = rest[:at]
-    made["metadata"]["labels"] |= dict(label.split("=") for label in rest)
-    return made
+    parsed["metadata"]["labels"] |= dict(label.split("=") for label in rest)
+    return parsed
 
 
 def parse_rule(words: list[str]) -> Object:
@@ -64,20 +64,20 @@ def parse_rule(words: list[str]) -> Object:
     if not rest:
         return {"verbs": verbs.split(","), "nonResourceURLs": second.split(",")}
     groups = ["" if group == "core" else group for group in second.split(",")]
-    made: Object = {"verbs": verbs.split(","), "apiGroups": groups, "resources": rest[0].split(",")}
+    parsed: Object = {"verbs": verbs.split(","), "apiGroups": groups, "resources": rest[0].split(",")}
     if len(rest) > 1:
-        made["resourceNames"] = rest[1].split(",")
-    return made
+        parsed["resourceNames"] = rest[1].split(",")
+    return parsed
 
 
 def parse_binding(words: list[str]) -> Object:
     name, reference, *subjects = words
     kind, _, target = reference.partition(":")
-    made = new_object("ClusterRoleBinding", "RoleBinding", name)
-    made["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": target}
+    parsed = new_object("ClusterRoleBinding", "RoleBinding", name)
+    parsed["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": target}
     if subjects:
-        made["subjects"] = [parse_subject(each) for each in subjects]
-    return made
+        parsed["subjects"] = [parse_subject(each) for each in subjects]
+    return parsed
 
 
 def parse_subject(word: str) -> Object:

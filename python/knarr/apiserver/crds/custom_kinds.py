@@ -191,15 +191,15 @@ def accept_names(
 ) -> tuple[Object, tuple[str, str] | None]:
     """The names that a definition gets, and the reason and message if some of them belong to another one."""
     wanted = definition["spec"]["names"]
-    have = accepted_names(definition)
-    taken = [one.accepted for one in others if one.group == have.group and one.name != have.name]
+    current = accepted_names(definition)
+    taken = [one.accepted for one in others if one.group == current.group and one.name != current.name]
     resources = {
         name for one in taken for name in (one.get("plural"), one.get("singular"), *(one.get("shortNames") or ()))
     }
-    of_kinds = {name for one in taken for name in (one.get("kind"), one.get("listKind"))}
-    names: Object = {key: value for key, value in have.accepted.items() if value}
+    kind_names = {name for one in taken for name in (one.get("kind"), one.get("listKind"))}
+    names: Object = {key: value for key, value in current.accepted.items() if value}
     conflict: tuple[str, str] | None = None
-    for field, used in (("plural", resources), ("singular", resources), ("kind", of_kinds), ("listKind", of_kinds)):
+    for field, used in (("plural", resources), ("singular", resources), ("kind", kind_names), ("listKind", kind_names)):
         name = wanted.get(field, "")
         if name != names.get(field, "") and name in used:
             conflict = f"{field[0].upper()}{field[1:]}Conflict", f'"{name}" is already in use'
@@ -208,9 +208,9 @@ def accept_names(
         if field == "singular":
             short = wanted.get("shortNames") or []
             known = names.get("shortNames") or []
-            busy = [f'"{name}" is already in use' for name in short if name not in known and name in resources]
-            if busy:
-                conflict = "ShortNamesConflict", busy[0] if len(busy) == 1 else f"[{', '.join(busy)}]"
+            clashes = [f'"{name}" is already in use' for name in short if name not in known and name in resources]
+            if clashes:
+                conflict = "ShortNamesConflict", clashes[0] if len(clashes) == 1 else f"[{', '.join(clashes)}]"
             elif short:
                 names["shortNames"] = short
             else:

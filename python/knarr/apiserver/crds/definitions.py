@@ -48,7 +48,7 @@ class _DefinitionState:
 
 
 class DefinitionController:
-    """The kinds of all definitions, and the thread that keeps them up to date."""
+    """Keeps the served custom kinds in sync with the stored definitions, in its own thread."""
 
     def __init__(self, registry: Registry, on_reconciled: Callable[[int], None]) -> None:
         self._on_reconciled = on_reconciled  # Gets this master's term, or 0 if it does not lead.
@@ -107,12 +107,12 @@ class DefinitionController:
             deleting = "deletionTimestamp" in definition["metadata"]
             if term and status and not deleting:
                 wanted = definition | {"status": definition["status"] | status}
-                self._serve(name, wanted, pending=True)  # It stays pending until the status is written.
+                self._serve_definition(name, wanted, pending=True)  # It stays pending until the status is written.
                 old = {key: None for key in definition["status"]["acceptedNames"]}
                 body = {"status": status | {"acceptedNames": old | status["acceptedNames"]}}
                 self._patch(local, wanted, body, "status")
             else:
-                self._serve(name, definition, pending=status is not None or deleting)
+                self._serve_definition(name, definition, pending=status is not None or deleting)
                 if term and deleting:
                     self._delete_instances(local, definition, now)
         except StatusError as error:
@@ -127,7 +127,7 @@ class DefinitionController:
             "patch", GROUP, "v1", PLURAL, "", metadata["name"], subresource, _MANAGER, body, content_type=_MERGE
         )
 
-    def _serve(self, name: str, definition: Object, pending: bool = False) -> None:
+    def _serve_definition(self, name: str, definition: Object, pending: bool = False) -> None:
         """Serve an established definition as it is now. A definition whose served part is unchanged costs nothing."""
         metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
         known = self._known.get(name)
@@ -182,15 +182,15 @@ class DefinitionController:
             stored = next(each["name"] for each in definition["spec"]["versions"] if each["storage"])
             version = stored if stored in known.served else min(known.served)
             where = known.summary.group, version, known.plural
-            left = local.list(*where)
-            if left:
+            instances = local.list(*where)
+            if instances:
                 # This write fails if the definition has changed, so a newer one with its name keeps its objects.
                 running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
                 conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", True, running, now)
                 definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
-            for namespace in {each["metadata"].get("namespace", "") for each in left}:
+            for namespace in {each["metadata"].get("namespace", "") for each in instances}:
                 local.request("deletecollection", *where, namespace)
-            if left and local.request("list", *where, query={"limit": "1"})["items"]:
+            if instances and local.request("list", *where, query={"limit": "1"})["items"]:
                 return
             why = "InstanceDeletionCompleted", "removed all instances"
         conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", False, why, now)

@@ -90,15 +90,15 @@ class EncryptionManager:
         the store and raise OpenError."""
         try:
             with translate_key_errors():
-                made = cls(store, file, options)
-                for key_id in filter(None, (made._state().key, *made._core.census())):
-                    made._key(key_id)
+                manager = cls(store, file, options)
+                for key_id in filter(None, (manager._state().key, *manager._core.census())):
+                    manager._require_key(key_id)
                 if options.encrypt_new:
-                    made._encrypt_new_cluster()
+                    manager._encrypt_new_cluster()
         except OpenError:
             store.close()
             raise
-        return made
+        return manager
 
     def _encrypt_new_cluster(self) -> None:
         """Enable encryption if the store is empty and has no other masters."""
@@ -140,7 +140,7 @@ class EncryptionManager:
             return False
         if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
-        # A master with other keys could neither get the first key, nor read the Secret that has the others.
+        # During a rotation, a lagging master could neither unwrap the first key nor read the rotation's Secret.
         if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin_key_change(state, self._first_key(), self._shared_keys(), KeyChange(was_plain=True))
@@ -152,7 +152,7 @@ class EncryptionManager:
             raise Conflict("Secrets are not encrypted")
         if not state.change.finished:
             return False
-        previous = self._key(state.key)
+        previous = self._require_key(state.key)
         return self._begin_key_change(
             state, self._new_key(), [previous.secret], KeyChange(was_plain=state.change.was_plain)
         )
@@ -177,7 +177,7 @@ class EncryptionManager:
     def keys_for_new_master(self) -> str:
         """The content of a joining master's key file; "" if encryption is not enabled."""
         state = self._current_state()
-        return render([self._key(state.key), *self._file.load()]).decode() if state.key else ""
+        return render([self._require_key(state.key), *self._file.load()]).decode() if state.key else ""
 
     def _state(self) -> State:
         return State(self._core.records())
@@ -193,7 +193,7 @@ class EncryptionManager:
             if (self._pki / name).exists()
         ]
 
-    def _key(self, key_id: str) -> Key:
+    def _require_key(self, key_id: str) -> Key:
         secret = self._core.key(key_id)
         if secret is None:
             path = self._file.path
@@ -240,7 +240,7 @@ class EncryptionManager:
         logged = ""
         while not self._stopped.is_set():
             try:
-                busy, problem = self._step()
+                busy, problem = self._advance_key_change()
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 busy, problem = True, str(error)
             if problem and problem != logged and not self._stopped.is_set():
@@ -248,7 +248,7 @@ class EncryptionManager:
             logged = problem
             self._core.wait(_BUSY_SECONDS if busy else _IDLE_SECONDS)
 
-    def _step(self) -> tuple[bool, str]:
+    def _advance_key_change(self) -> tuple[bool, str]:
         """Take this master's next step. Returns whether work remains, and an error message or ""."""
         for secret in self._shared_keys():  # Reload them, because a rotation can replace them at runtime.
             self._core.add_key(secret)
@@ -261,7 +261,7 @@ class EncryptionManager:
         report = replace(before, problem="")
         try:
             with self._file_lock:
-                self._file.make_current(self._key(state.key))
+                self._file.make_current(self._require_key(state.key))
             report = replace(report, key=state.key)
             if state.rewritten and state.change.purge and report.purged != state.keyring:
                 report = self._purge(state, report)
@@ -311,7 +311,9 @@ class EncryptionManager:
         masters = self._masters()
         lacking = [each for each in masters if state.report(each).key != state.key]
         if state.handover and not lacking:
-            self._core.write({"keyring": self._core.keyring(self._key(state.key).secret, [])}, state.unchanged())
+            self._core.write(
+                {"keyring": self._core.keyring(self._require_key(state.key).secret, [])}, state.unchanged()
+            )
         elif not state.rewritten:
             # Wait for masters that are about to save the key, so that one purge is enough.
             if not any(each.responds and not state.report(each).problem for each in lacking):

@@ -37,7 +37,7 @@ class FanOut:
 
     def __init__(self, query: LogQuery, nodes: NodeList, read: Read, bytes_max: int) -> None:
         self._query, self._nodes, self._read, self._bytes_max = query, nodes, read, bytes_max
-        # A node cannot know which of its lines count for the limit after a tail, or after a reconnection.
+        # With tail or follow, apply the limit only here: a node cannot know which of its lines reach the client.
         self._node_query = replace(
             query, node="", limit=None if query.follow or query.tail is not None else query.limit
         )
@@ -137,7 +137,7 @@ class FanOut:
     async def _node_items(self, node: str, query: LogQuery | None) -> Source:
         """A node's items, with a mark after its stored lines. With follow, it reconnects until the node is deleted.
 
-        query None: continue at the node's cursor.
+        Without a query, the search resumes at the node's cursor.
         """
         cursor = self._cursors.setdefault(node, Cursor(self._node_query, self._started))
         backoff, failed = Backoff(*RECONNECT_SECONDS), False

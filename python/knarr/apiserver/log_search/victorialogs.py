@@ -37,10 +37,10 @@ POLL_SECONDS = 1.0
 _SECOND: Final = 10**9
 _TIMEOUT_SECONDS: Final = 120.0
 _CLOCK_SKEW_MAX: Final = 60 * _SECOND
-"""How much the clocks of hosts may differ, as when they join."""
+"""How much the hosts' clocks may differ. Joining enforces the same limit."""
 _LATENESS_MAX: Final = 900 * _SECOND
 """A followed search shows lines that reach VictoriaLogs at most this long after they were written."""
-_SHOWN_MAX: Final = 50_000
+_SEEN_ROWS_MAX: Final = 50_000
 _BATCHES_PER_QUERY: Final = 300
 _ROW_BYTES_MAX: Final = 16 << 20
 
@@ -175,7 +175,7 @@ class _Search:
         self._seen_rows: tuple[set[int], set[int]] = set(), set()  # the newer and the older half
 
     async def run(self) -> AsyncGenerator[list[Row] | bytes, None]:
-        """Lines, and encoded records of other kinds."""
+        """Yield pages of log lines, and encoded control records."""
         polled = time.time_ns()
         known = await self._batches(polled) if self._query.follow else {}
         async with aclosing(self._stored_pages(*self._time_range(0))) as pages:
@@ -240,7 +240,7 @@ class _Search:
         newer, older = self._seen_rows
         fresh = [row for row in rows if (key := hash(row[:3])) not in newer and key not in older]
         newer.update(hash(row[:3]) for row in fresh)
-        if len(newer) > _SHOWN_MAX:
+        if len(newer) > _SEEN_ROWS_MAX:
             self._seen_rows = set(), newer
         return fresh
 

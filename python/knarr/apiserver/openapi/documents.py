@@ -153,10 +153,12 @@ class Schemas:
 
     def scalar_schema(self, name: str, schema: Object) -> Object:
         # v3 can express that a value has one of two types.
-        either = {"IntOrString": ("integer", "string"), "Quantity": ("string", "number")}.get(name.rsplit(".", 1)[1])
-        if self.version == 3 and either:
+        alternatives = {"IntOrString": ("integer", "string"), "Quantity": ("string", "number")}.get(
+            name.rsplit(".", 1)[1]
+        )
+        if self.version == 3 and alternatives:
             kept = {k: v for k, v in schema.items() if k != "type"}
-            return kept | {"oneOf": [{"type": t} for t in either]}
+            return kept | {"oneOf": [{"type": t} for t in alternatives]}
         return schema
 
     def type_schema(self, name: str) -> Object:
@@ -258,14 +260,14 @@ class BuiltInDocuments:
 
     @cached_property
     def v3(self) -> dict[str, bytes]:
-        made = self._load_schemas(3)
+        built = self._load_schemas(3)
         out = {}
         for path, kinds in group_versions(self.kinds).items():
             document = {
                 "openapi": "3.0.0",
                 "info": self.info,
-                "paths": openapi_paths.paths(3, kinds, made.by_name),
-                "components": {"schemas": made.schemas(root_types(kinds)), "securitySchemes": SECURITY},
+                "paths": openapi_paths.paths(3, kinds, built.by_name),
+                "components": {"schemas": built.schemas(root_types(kinds)), "securitySchemes": SECURITY},
             }
             out[path] = encode(document)
         return out
@@ -276,10 +278,10 @@ class BuiltInDocuments:
         return self._load_schemas(3).schemas(COMMON_TYPES)
 
     def swagger(self) -> Object:
-        made = self._load_schemas(2)
+        built = self._load_schemas(2)
         return {
-            "paths": openapi_paths.paths(2, self.kinds, made.by_name),
-            "definitions": made.schemas(root_types(self.kinds)),
+            "paths": openapi_paths.paths(2, self.kinds, built.by_name),
+            "definitions": built.schemas(root_types(self.kinds)),
         }
 
     @cached_property
@@ -301,12 +303,12 @@ class CustomDocuments:
 
     def build(self, version: int) -> Object:
         """Build the paths and schemas."""
-        made: dict[str, Object] = {}
+        built: dict[str, Object] = {}
         for kind in self.kinds:
-            made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
+            built |= custom_schemas.schemas(version, kind, self._schema_of(kind))
         named = [{**kind, "type": custom_schemas.schema_name(kind)} for kind in self.kinds]
-        known = made.keys() | COMMON_TYPES
-        return {"paths": openapi_paths.paths(version, named, dict.fromkeys(known)), "definitions": made}
+        known = built.keys() | COMMON_TYPES
+        return {"paths": openapi_paths.paths(version, named, dict.fromkeys(known)), "definitions": built}
 
     @cached_property
     def v2(self) -> tuple[bytes, bytes]:
@@ -366,15 +368,15 @@ class Documents:
         if path not in self.custom:
             return self.built_in.v3.get(path)
         if path not in self._v3:
-            made = self.custom[path].build(3)
+            built = self.custom[path].build(3)
             own = self.built_in.v3.get(path)
             document: Object = (
                 json.loads(own) if own else {"openapi": "3.0.0", "info": self.info, "paths": {}, "components": {}}
             )
             components = document["components"]
-            components["schemas"] = components.get("schemas", {}) | self.built_in.common_schemas | made["definitions"]
+            components["schemas"] = components.get("schemas", {}) | self.built_in.common_schemas | built["definitions"]
             components["securitySchemes"] = SECURITY
-            self._v3[path] = encode(document | {"paths": document["paths"] | made["paths"]})
+            self._v3[path] = encode(document | {"paths": document["paths"] | built["paths"]})
         return self._v3[path]
 
     def hash(self, path: str) -> str:

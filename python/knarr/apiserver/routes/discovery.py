@@ -45,7 +45,7 @@ def _cached_response(context: RouteContext, request: Request, form: str, build: 
 
 
 def get_api(context: RouteContext, request: Request) -> Response:
-    form = discovery.accepted_form(request.headers.get("accept", ""))
+    form = discovery.negotiate_format(request.headers.get("accept", ""))
     if form:
         return _cached_response(
             context, request, form, lambda kinds, _: discovery.aggregated_discovery(kinds, True, form)
@@ -57,7 +57,7 @@ def get_api(context: RouteContext, request: Request) -> Response:
 
 
 def get_apis(context: RouteContext, request: Request) -> Response:
-    form = discovery.accepted_form(request.headers.get("accept", ""))
+    form = discovery.negotiate_format(request.headers.get("accept", ""))
     if form:
         return _cached_response(
             context, request, form, lambda kinds, index: discovery.aggregated_discovery(kinds, False, form, index)

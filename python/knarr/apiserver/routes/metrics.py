@@ -68,9 +68,9 @@ def _node_metrics(context: RouteContext, listed: list[Object]) -> Iterator[Objec
         if name in hollow_usages:
             uses = hollow_usages[name]
             total = ResourceUsage(sum(use.cpu for use in uses), sum(use.memory for use in uses))
-            yield _common_fields(each["metadata"]) | {"usage": _format_usage(total)}
+            yield _metrics_header(each["metadata"]) | {"usage": _format_usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _common_fields(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}
+            yield _metrics_header(each["metadata"], used[name].window()) | {"usage": _format_usage(use)}
 
 
 def _pod_metrics(context: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
@@ -84,7 +84,7 @@ def _pod_metrics(context: RouteContext, listed: list[RunningPod]) -> Iterator[Ob
             containers = [
                 {"name": name, "usage": _format_usage(hollow_usage(each.annotations))} for name in each.containers
             ]
-            yield _common_fields(_metadata(each)) | {"containers": containers}
+            yield _metrics_header(_metadata(each)) | {"containers": containers}
         elif (node_usage := used.get(node["metadata"]["name"])) and (found := _real_pod_metrics(each, node_usage)):
             yield found
 
@@ -103,7 +103,7 @@ def _real_pod_metrics(pod: RunningPod, node_usage: NodeUsage) -> Object | None:
     if any(key not in node_usage.used for key in keys):
         return None
     containers = [{"name": key[2], "usage": _format_usage(node_usage.used[key])} for key in keys]
-    return _common_fields(_metadata(pod), node_usage.window(keys)) | {"containers": containers}
+    return _metrics_header(_metadata(pod), node_usage.window(keys)) | {"containers": containers}
 
 
 def _metadata(pod: RunningPod) -> Object:
@@ -114,15 +114,15 @@ def _format_usage(use: ResourceUsage) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
-def _common_fields(known: Object, window: Window | None = None) -> Object:
+def _metrics_header(object_meta: Object, window: Window | None = None) -> Object:
     """The metadata, timestamp and window. A hollow node's metrics have no window, and the current time."""
     now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
     measured = format_time(end)
-    metadata: Object = {key: known[key] for key in ("name", "namespace") if key in known}
+    metadata: Object = {key: object_meta[key] for key in ("name", "namespace") if key in object_meta}
     metadata["creationTimestamp"] = format_time(now)
-    if known.get("labels"):
-        metadata["labels"] = known["labels"]
+    if object_meta.get("labels"):
+        metadata["labels"] = object_meta["labels"]
     return {"metadata": metadata, "timestamp": measured, "window": f"{seconds:.3f}".rstrip("0").rstrip(".") + "s"}
 
 

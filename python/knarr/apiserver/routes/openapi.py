@@ -77,11 +77,11 @@ def get_v3_index(context: RouteContext, request: Request) -> Response:
 
 
 def _group_version_response(context: RouteContext, request: Request, path: str) -> Response:
-    made = _current_documents(context)
-    body = made.v3(path)
+    documents = _current_documents(context)
+    body = documents.v3(path)
     if body is None:
         raise StatusError("404 page not found", code=404, reason="NotFound")
-    given, own = request.query.get("hash", ""), made.hash(path)
+    given, own = request.query.get("hash", ""), documents.hash(path)
     if given and given != own:
         headers = {"location": f"/openapi/v3/{path}?hash={own}", "cache-control": "no-cache, private"}
         return Response(301, b"", headers=headers)

@@ -1,7 +1,7 @@
 """What a host knows about its group of masters, kept outside of the store (docs/decisions/0028-group-record.md).
 
 Every recovery and restore starts a new group under the same CA. The record names the latest one that this host has
-belonged to, and on a master how far its store had come. The store's directory has a label with its own group, so that
+belonged to, and on a master its store's applied index. The store's directory has a label with its own group, so that
 either of the two can be lost or rolled back.
 """
 
@@ -26,7 +26,7 @@ class Group:
 
     id: str
     recoveries: int = 0  # How many recoveries and restores led to it.
-    founded: int = 0  # Unix time, but later than that of all predecessors; 0 for a cluster's first group.
+    founded: int = 0  # Its creation in Unix time, always after its predecessors'; 0 for the first group.
 
     def succeeds(self, other: Group) -> bool:
         return self.id != other.id and self.founded > other.founded

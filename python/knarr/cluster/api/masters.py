@@ -54,8 +54,8 @@ def known_addresses(config: Config) -> list[str]:
 
 
 def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
-    """Save masters, and return all known ones. Unless the list is complete, the recently known ones stay: one that does
-    not serve now may later be the only one left. Raises OSError."""
+    """Save the masters' addresses, and return all known ones. An incomplete list is merged with the saved one, because
+    a master that is down now may later be the only one left. Raises OSError."""
     before = known_addresses(config)
     found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:ADDRESSES_MAX]
     if found != before or not config.paths.masters.exists():

@@ -52,13 +52,13 @@ def peer_addresses(config: Config) -> list[str]:
 
 
 def find_successor_peer(record: Record, found: Iterable[Peer]) -> Peer | None:
-    """The master whose group is the latest, if that succeeds the recorded one."""
+    """The peer in the newest group that has replaced the recorded group, if any."""
     later = [each for each in found if each.group is not None and each.group.succeeds(record.group)]
     return max(later, key=lambda each: each.group.founded if each.group else 0, default=None)
 
 
 def _resolve(address: str) -> str:
-    """IP:PORT; "" for a name that cannot be resolved."""
+    """Resolve HOST:PORT to IP:PORT; "" if that fails."""
     host, _, port = address.rpartition(":")
     try:
         return f"{bracket_ipv6(str(ipaddress.ip_address(host.strip('[]'))))}:{port}"

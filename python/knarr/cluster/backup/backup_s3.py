@@ -38,7 +38,7 @@ HINTS: Final = {  # The first key that occurs in the error selects the hint.
 
 
 class Bucket:
-    """All methods raise Refusal for errors of the server or the network, and OSError for those of local files."""
+    """An S3 bucket. Methods raise Refusal for server and network errors, and OSError for local file errors."""
 
     def __init__(self, name: str, values: Mapping[str, Any], seconds_max: float | None = None) -> None:
         """`values` has the S3 settings. With `seconds_max`, each request has that timeout and no retry."""

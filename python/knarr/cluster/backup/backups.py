@@ -54,13 +54,13 @@ def _save_locally(config: Config) -> Backup:
     backup_state.write(config, replace(state, pending=Backup(str(file), 0, now)))
     with snapshots.write_verified_temp(config, file) as about:
         _require_leader(about)
-        made = Backup(str(file), snapshots.temp_path_of(file).stat().st_size, now)
-        backup_state.write(config, replace(state, pending=made))
+        backup = Backup(str(file), snapshots.temp_path_of(file).stat().st_size, now)
+        backup_state.write(config, replace(state, pending=backup))
         snapshots.publish(file)
     # Backups in an earlier directory are left alone.
-    backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), made)
+    backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), backup)
     _apply_retention(config, backups, os.unlink)
-    return made
+    return backup
 
 
 def _upload(config: Config, prefix: Url) -> Backup:
@@ -79,11 +79,11 @@ def _upload(config: Config, prefix: Url) -> Backup:
         _require_leader(about)
         if unverified and sizes.get(unverified.path) == unverified.size:
             delete(unverified.path)
-        made = Backup(path, snapshots.temp_path_of(file).stat().st_size, now)
-        backup_state.write(config, replace(state, pending=made))
+        backup = Backup(path, snapshots.temp_path_of(file).stat().st_size, now)
+        backup_state.write(config, replace(state, pending=backup))
         bucket.upload(snapshots.temp_path_of(file), backup_s3_settings.parse(path))
-    _apply_retention(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), made), delete)
-    return made
+    _apply_retention(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), backup), delete)
+    return backup
 
 
 def _require_leader(about: dict[str, Any]) -> None:

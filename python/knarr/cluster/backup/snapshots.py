@@ -108,7 +108,7 @@ def publish(file: Path) -> None:
 def save_store(config: Config) -> tuple[dict[str, Any], Path]:
     """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
     found = get_members(config)
-    # The server writes to the store's disk, before the size of the file is known.
+    # Estimate the space from the live data, because the file's size is known only after the server has written it.
     backup_settings.require_free_bytes(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
         "cluster": found["cluster"],
@@ -124,7 +124,7 @@ def save_store(config: Config) -> tuple[dict[str, Any], Path]:
         else:
             about[NO_LEADER] = True
         data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
-    await_written(config, data)
+    await_store_file(config, data)
     return about, data
 
 
@@ -138,7 +138,7 @@ def collect_files(config: Config) -> dict[str, bytes]:
     return files
 
 
-def await_written(config: Config, data: Path) -> None:
+def await_store_file(config: Config, data: Path) -> None:
     """Wait until the server has written its store to `data`. Raises Refusal."""
     failed, hint = data.with_suffix(".failed"), f"see {config.paths.log('server')}"
     server, deadline = role_process(config, "server"), Deadline(SAVE_SECONDS_MAX)

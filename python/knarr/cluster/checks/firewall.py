@@ -47,14 +47,14 @@ def nftables_rules() -> dict[str, str]:
     try:
         with closing(Nft()) as nft:
             chains = re.findall(r"^table ((?:ip|inet) (?!knarr)\S+) \{(.*?)^\}", nft.run("list chains"), re.M | re.S)
-            # Only these are listed in full: other tables may hold huge block lists, or belong to iptables.
-            tables = [table for table, text in chains if table == FIREWALLD_TABLE or drop_policies(table, text)]
+            # List only the firewalls' tables in full: others may hold huge block lists, or belong to iptables.
+            tables = [table for table, text in chains if table == FIREWALLD_TABLE or default_drop_chains(table, text)]
             return {table: nft.run(f"list table {table}") for table in tables}
     except NftError as cause:
         raise OSError(str(cause).splitlines()[0]) from None
 
 
-def drop_policies(table: str, rules: str) -> list[tuple[str, str]]:
+def default_drop_chains(table: str, rules: str) -> list[tuple[str, str]]:
     """Name and hook of the chains that drop by default, except those of iptables."""
     found = re.findall(r"chain (\S+) \{[^}]*?hook (input|forward) [^\n]*policy drop", rules)
     return [(chain, hook) for chain, hook in found if table != "ip filter" or chain not in ("INPUT", "FORWARD")]
@@ -66,14 +66,14 @@ def check_ufw(config: Config, rules: str) -> Iterator[Result]:
     accepted = re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
     for_all_ports = " ".join(rule for rule in accepted if "--dport" not in rule)
     commands = []
-    if not rules_cover(for_all_ports, config.node_ip):
+    if not rules_cover_addresses(for_all_ports, config.node_ip):
         for protocol, ports in host_ports(config).items():
             opened = " ".join(re.findall(rf"-p {protocol} .*--dports? (\S+)", "\n".join(accepted)))
             if closed := ",".join(str(port) for port in ports if not has_port(opened, port)):
                 commands.append(f"ufw allow from {node_subnet(config)} to any port {closed} proto {protocol}")
     if commands:
         yield warning("ufw blocks the cluster's other hosts, if there are any", " && ".join(commands))
-    if not mentions_pods(config, for_all_ports):
+    if not rules_mention_pods(config, for_all_ports):
         message = "ufw keeps pods from this host's own ports, except DNS and the API"
         yield warning(message, f"ufw allow from {config.cluster_cidr}")
 
@@ -87,15 +87,15 @@ def check_firewalld(config: Config, rules: str) -> Iterator[Result]:
     if trusts_by_default:
         return
     sources = "\n".join(re.findall(r"^\s*(?:ip saddr|iifname) .* filter_IN_(?!policy|drop|block).*", rules, re.M))
-    if not mentions_pods(config, sources):
+    if not rules_mention_pods(config, sources):
         yield error("firewalld blocks the traffic of pods", trust(config.cluster_cidr, config.service_cidr))
-    if not rules_cover(sources, config.node_ip):
+    if not rules_cover_addresses(sources, config.node_ip):
         yield warning("firewalld may block the cluster's other hosts, if there are any", trust(node_subnet(config)))
 
 
 def check_dropping_chains(config: Config, table: str, rules: str) -> Iterator[Result]:
-    for chain, hook in drop_policies(table, rules):
-        if mentions_pods(config, rules.partition(f"chain {chain} {{")[2].partition("\n\t}")[0]):
+    for chain, hook in default_drop_chains(table, rules):
+        if rules_mention_pods(config, rules.partition(f"chain {chain} {{")[2].partition("\n\t}")[0]):
             continue
         ends = ("saddr", "daddr") if hook == "forward" else ("saddr",)
         yield warning(
@@ -114,11 +114,11 @@ def has_port(ports: str, port: int) -> bool:
     return any(int(first) <= port <= int(last or first) for first, last in re.findall(r"(\d+)(?::(\d+))?", ports))
 
 
-def mentions_pods(config: Config, rules: str) -> bool:
-    return AgentConfig.bridge in rules or rules_cover(rules, config.cluster_cidr)
+def rules_mention_pods(config: Config, rules: str) -> bool:
+    return AgentConfig.bridge in rules or rules_cover_addresses(rules, config.cluster_cidr)
 
 
-def rules_cover(rules: str, addresses: str) -> bool:
+def rules_cover_addresses(rules: str, addresses: str) -> bool:
     """Whether the rules name an IPv4 network that contains these addresses."""
     inner = ipaddress.ip_network(addresses)
     named = (ipaddress.IPv4Network(each, strict=False) for each in re.findall(r"\d+(?:\.\d+){3}/\d+", rules))

@@ -90,12 +90,14 @@ def check_cgroups(config: Config, host: Host) -> Iterator[Result]:
     missing = [name for name in CONTROLLERS if name not in present]
     for name in missing:
         severity = warning if name == "pids" and config.pod_max_pids <= 0 else error
-        yield severity(f"the {name} cgroup controller is off, so pods get no such limits", controller_fix(host, name))
+        yield severity(
+            f"the {name} cgroup controller is off, so pods get no such limits", cgroup_controller_hint(host, name)
+        )
     if not missing:
         yield ok(f"cgroup v{2 if unified else 1} with {', '.join(CONTROLLERS)}")
 
 
-def controller_fix(host: Host, name: str) -> str:
+def cgroup_controller_hint(host: Host, name: str) -> str:
     for file in ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt"):  # Raspberry Pi
         if host.path(file).exists():
             return f"sed -i '1s/$/ cgroup_enable={name}/' {file}, then reboot"

@@ -1,6 +1,6 @@
 """Checks of what must be installed: the container runtime, programs, CNI plugins and libnftables.
 
-The runtimes' clients are slow to import, so only the checks that use them do.
+The runtimes' clients are slow to import, so each check imports its own.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def volumes_in(data_dir: Path, volumes_dir: str | None = None) -> list[Volume]:
 
 
 def with_current_details(config: Config, volumes: Iterable[Volume]) -> list[Volume]:
-    """Ask the API about each volume, until it fails to respond. A node may read only those that its pods use."""
+    """Ask the API about each volume, until it fails to respond. A node may read only its pods' volumes."""
     found = list(volumes)
     with suppress(ApiError, Refusal):
         for index, volume in enumerate(found):
@@ -78,9 +78,9 @@ def _get(config: Config, path: str) -> dict[str, Any]:
 
 def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
-    may_ask = leaving or supervisor_of(config) is not None
+    may_query_api = leaving or supervisor_of(config) is not None
     volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
-    if may_ask:
+    if may_query_api:
         volumes = with_current_details(config, volumes)
     doomed = [each for each in volumes if (each.is_disposable if leaving else each.is_inside)]
     what = "this master's store and keys" if config.master and not config.store else "this host's keys"
@@ -89,7 +89,7 @@ def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     _report_backups(config, say)
     if (replaced := config.paths.data_dir / "replaced").is_dir():
         _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
-    _report_hosts(config, may_ask, leaving, say)
+    _report_hosts(config, may_query_api, leaving, say)
     return [each.path.name for each in doomed]
 
 
@@ -137,11 +137,11 @@ def _report_backups(config: Config, say: Say) -> None:
         say(f"The backups in {chosen} will be kept.")
 
 
-def _report_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
+def _report_hosts(config: Config, may_query_api: bool, leaving: bool, say: Say) -> None:
     own = config.server_url.removeprefix("https://") if config.master else ""
     other_masters = [each for each in masters.known_addresses(config) if each != own]
     hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
-    if config.master and may_ask:
+    if config.master and may_query_api:
         with suppress(ApiError, Refusal):
             nodes = [each["metadata"] for each in _get(config, "nodes")["items"]]
     if nodes is not None:

@@ -63,7 +63,7 @@ def join(
         "role": "master" if master else "node",
         "join": url.removeprefix("https://"),
     }
-    config = security.with_files_read(resolve_config(directory, {**given, **chosen}), say)
+    config = security.load_security_files(resolve_config(directory, {**given, **chosen}), say)
     given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
     if config.paths.store.exists():
         raise Refusal(
@@ -79,7 +79,9 @@ def join(
         settings = inherit_settings(dict(cluster.get("settings", {})), given)
         if master and "security" in cluster:
             settings |= inherit_security(config, cluster["security"])
-        config = security.with_files_read(resolve_config(directory, {**dataclasses.asdict(config), **settings}), say)
+        config = security.load_security_files(
+            resolve_config(directory, {**dataclasses.asdict(config), **settings}), say
+        )
         log_config.check_files(config, None)
         audit.check_log_path(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.

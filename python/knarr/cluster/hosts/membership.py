@@ -67,7 +67,7 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
 
 
 def get_object(config: Config, path: str, others: bool = False) -> dict[str, Any]:
-    """An object; empty if it does not exist."""
+    """GET an object, or return {} if it does not exist."""
     try:
         return call(config, "GET", path, others=others)
     except NotFound:
@@ -85,7 +85,7 @@ def key_rotation_advice(config: Config, name: str) -> str:
 def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) -> None:
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
     confirm: called once those are listed, before anything changes. Raises Refusal."""
-    if original := original_address(config):
+    if original := duplicate_host_address(config):
         raise store_guard.duplicate_error(config.node_name, original)
     if config.master:
         members = get_members(config)["members"]
@@ -97,7 +97,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
         if not config.store:  # Check that the member can be removed before evicting its pods.
             with translate_api_errors("this master cannot leave"):
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
-    doomed = deletion.report_impact(config, say, leaving=True)  # after the drain, a node may not read its volumes
+    doomed = deletion.report_impact(config, say, leaving=True)  # Do this first: a drained node cannot read its PVs.
     confirm()
     drain(config, say)
     if config.master and not config.store:
@@ -152,7 +152,7 @@ def evictable_pods(config: Config) -> list[dict[str, Any]]:
     return [pod for pod in pods if drain_verdict(pod, DRAIN).remove and not has_ended(pod)]
 
 
-def original_address(config: Config) -> str:
+def duplicate_host_address(config: Config) -> str:
     """The address of another live host with this host's name; "" if there is none, or no master responds."""
     from knarr.agent.node.duplicate import foreign_address
     from knarr.apiserver.routes.join import is_lease_current

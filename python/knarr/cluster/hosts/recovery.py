@@ -33,14 +33,14 @@ def recover(config: Config, say: Say) -> None:
     if not store_guard.has_data(config):
         raise Refusal(f"{config.paths.store} has no data to recover", store_guard.repair_hint(config))
     lifecycle.stop_servers(config, say)
-    is_whole = store_guard.is_rescued(config) or store_guard.data_problem(config) is None
+    is_up_to_date = store_guard.is_rescued(config) or store_guard.data_problem(config) is None
     group = group_record.successor(
         recover_store(config), record.latest if record else None, *(each.group for each in found)
     )
     config.paths.invitation.unlink(missing_ok=True)
-    begin_group(config, group, [*peer_list, *(record.former if record else ())])
+    record_new_group(config, group, [*peer_list, *(record.former if record else ())])
     say(f"{config.node_name} is now the only master, of {group}")
-    if not is_whole:
+    if not is_up_to_date:
         say("this master's store was not up to date: the writes that it lacks are lost")
     elif peer_list:
         say("writes that had not reached this master are lost")
@@ -111,7 +111,7 @@ def recover_store(config: Config) -> str:
         raise Refusal(str(cause), f"check the disk of {config.paths.store}, then run the command again") from None
 
 
-def begin_group(config: Config, group: group_record.Group, former: list[str]) -> None:
+def record_new_group(config: Config, group: group_record.Group, former: list[str]) -> None:
     """Record that this master's store is the first member of a new group. former: the addresses of masters that must
     stop if they return. Raises OSError."""
     own = masters.own_address(config)

@@ -28,13 +28,13 @@ from knarr.cluster.hosts.join_request import (
     join_as_node,
     save_identity,
 )
-from knarr.cluster.hosts.membership import original_address
+from knarr.cluster.hosts.membership import duplicate_host_address
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
-from knarr.cluster.settings.security import with_files_read
+from knarr.cluster.settings.security import load_security_files
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_process, supervisor_of
 from knarr.cluster.waiting import Say
@@ -53,7 +53,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
     except Refusal:
         if not find_ca(saved_ca_bundle(known), cluster.ca_hash) or local_failure(known):
             raise
-        authority = ""  # a provisioning script repeats its command, and that master may be gone
+        authority = ""  # Continue without that master: a provisioning script may still name one that is gone.
     if authority:
         require_same_cluster(known, cluster, authority)
         if reason := reason_to_replace(known, cluster, authority, given):
@@ -67,7 +67,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
     try:
         lifecycle.up_detached(startup.configure(startup.RequestedSettings(known.data_dir, dict(given), {}), say), say)
     except Refusal:
-        # The other masters find a rollback only when this one runs.
+        # Check the store again, because the other masters detect a rollback only once this master runs.
         if not (authority and master and (reason := store_failure(known))):
             raise
         replace_identity(known, cluster, authority, master, given, reason, say)
@@ -141,7 +141,7 @@ def reason_to_replace(known: Config, cluster: JoinTarget, authority: str, given:
         return "the cluster rejects its certificate"
     except (ApiError, Refusal):
         listed = {}
-    if given.get("node_name") not in (None, known.node_name) and (address := original_address(known)):
+    if given.get("node_name") not in (None, known.node_name) and (address := duplicate_host_address(known)):
         return f"it is a copy of {known.node_name} at {address}"
     if not known.master:
         return ""
@@ -194,7 +194,7 @@ def replace_identity(
     lifecycle.stop_servers(known, say)  # the cluster does not replace a host that is alive
     if master:
         security = fetch_cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
-        config = with_files_read(apply_settings(config, inherit_security(config, security)), say)
+        config = load_security_files(apply_settings(config, inherit_security(config, security)), say)
         response = join_as_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
     else:
         response = join_as_node(config, cluster.url, authority, cluster.token, given, say)

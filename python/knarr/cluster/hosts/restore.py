@@ -28,7 +28,7 @@ from knarr.cluster.config import (
     write_private,
 )
 from knarr.cluster.hosts import store_replacement
-from knarr.cluster.hosts.recovery import begin_group
+from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki.key_file import check_key_directory
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
@@ -84,8 +84,8 @@ def restore_snapshot(
         if ENCRYPTION_KEYS in contents.files:
             encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
         store_replacement.move_entries(scratch / "store", paths.store)
-        begin_group(config, group, [*former, *(record.former if record else ())])
-        security.with_files_read(config, say).save()
+        record_new_group(config, group, [*former, *(record.former if record else ())])
+        security.load_security_files(config, say).save()
     except BaseException:
         if was_empty:
             remove_partial_cluster(paths, existed)

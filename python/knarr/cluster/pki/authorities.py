@@ -66,8 +66,8 @@ def _is_same_authority(one: x509.Certificate, other: x509.Certificate) -> bool:
 def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
     """Whether `one` has the same key as `other`, and its validity includes that of `other`."""
     begins, ends = one.not_valid_before_utc, one.not_valid_after_utc
-    is_as_long = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends
-    return is_as_long and one.public_key() == other.public_key()
+    includes_period = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends
+    return includes_period and one.public_key() == other.public_key()
 
 
 def extend_validity(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:

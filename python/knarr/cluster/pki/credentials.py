@@ -105,7 +105,7 @@ def _check_renewable(config: Config) -> None:
 def read_ca_bundle(pki: Path) -> str:
     """The trusted CAs (PEM), from the rotation state if there is one, otherwise from ca.crt."""
     if (state := rotation_state.read_local(pki)) is not None:
-        return keyring.bundle_of(pki, state)
+        return keyring.trusted_ca_bundle(pki, state)
     read_certificate(pki / "ca.crt")
     text = (pki / "ca.crt").read_text(errors="replace")
     try:

@@ -71,7 +71,7 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
         *config.tls_san,
         *([config.control_plane_endpoint.rpartition(":")[0]] if config.control_plane_endpoint else []),
     )
-    of_host = [
+    host_specs = [
         CertificateSpec("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
         CertificateSpec("admin", "kubernetes-admin", "system:masters"),
         CertificateSpec("controllers", "system:kube-controller-manager"),
@@ -84,7 +84,7 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
     return [
         CertificateSpec("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
         *([member_certificate_spec(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
-        *(replace(spec, host=host_identity(config)) for spec in of_host),
+        *(replace(spec, host=host_identity(config)) for spec in host_specs),
     ]
 
 
@@ -120,7 +120,7 @@ def ensure(config: Config, anew: bool = False) -> None:
         raft_ca.require_raft_ca(config)
     if not raft_ca.is_migrating(config):
         raft_ca.remove_legacy_certificate(config)
-    if not host_identity(config):  # a master that did not join is the first, was restored, or was renamed
+    if not host_identity(config):  # The first master has no identity yet, nor has a restored or renamed one.
         write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
     for spec in master_certificate_specs(config):
         ensure_certificate(folder, spec, authority, authority_key, anew)
@@ -143,10 +143,10 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
     require_new_cluster(folder, certificate)
     new_key = make_key()
     now = datetime.datetime.now(datetime.UTC)
-    made = self_signed("kubernetes", new_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
+    signed = self_signed("kubernetes", new_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
     write_private(key, pem_of_key(new_key))
-    write_private(certificate, pem_of(made).encode())
-    return made, new_key
+    write_private(certificate, pem_of(signed).encode())
+    return signed, new_key
 
 
 def extend_authority(folder: Path) -> None:
@@ -165,8 +165,8 @@ def ensure_front_proxy(
     anew: bool = False,
     also_trusted: Sequence[str] = (),
 ) -> None:
-    """The certificate with which a master tells aggregated API servers who the user is. The cluster's CA must not sign
-    it: whoever may get a client certificate could then claim to be anybody."""
+    """Issue the client certificate that lets a master name the user to aggregated API servers. It has its own CA, or
+    any holder of a client certificate could impersonate every user."""
     issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
     ensure_certificate(folder, CertificateSpec("front-proxy-client", "front-proxy-client"), issuer, key, anew)
 
@@ -204,10 +204,10 @@ def ensure_certificate(
             if is_current(read_certificate(certificate), read_key(key), spec, authority):
                 return
     new_key = make_key()
-    made = sign(spec, new_key.public_key(), authority, authority_key)
+    signed = sign(spec, new_key.public_key(), authority, authority_key)
     # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
     write_private(key, pem_of_key(new_key, sec1=spec.file == "admin"))
-    write_private(certificate, pem_of(made).encode())
+    write_private(certificate, pem_of(signed).encode())
 
 
 def is_current(

@@ -18,7 +18,7 @@ def key_file(config: Config) -> KeyFile:
 
 
 @contextmanager
-def reporting_file_errors(hint: str = encryption_file.HINT) -> Iterator[None]:
+def translate_key_file_errors(hint: str = encryption_file.HINT) -> Iterator[None]:
     try:
         yield
     except KubeFileError as cause:
@@ -33,7 +33,7 @@ def check_key_file(config: Config) -> None:
         return
     file = key_file(config)
     can_join = file.path.parent == config.paths.pki and len(masters.known_addresses(config)) > 1
-    with reporting_file_errors(
+    with translate_key_file_errors(
         f"copy it from another master, or {JOIN_AS_MASTER}" if can_join else encryption_file.HINT
     ):
         file.load()

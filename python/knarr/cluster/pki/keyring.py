@@ -134,7 +134,7 @@ def next_stage(state: Rotation) -> Rotation:
 
 
 def _serial_after(state: Rotation | None) -> int:
-    """The serial comes from the clock, because hosts may remember a later one than a restored snapshot has."""
+    """The next serial. It is based on the clock, so that it still increases after a snapshot is restored."""
     return max(int(time.time()), state.serial + 1 if state else 0)
 
 
@@ -171,8 +171,8 @@ def save_state_if_newer(pki: Path, document: str, is_master: bool) -> None:
     if before is not None and before.serial >= state.serial:
         return
     if is_master and (lacking := _unlisted_key_files(pki, state)):
-        is_behind = {"ca.key": (state.authorities, "ca.crt"), "sa.key": (state.token_keys, "sa.pub")}
-        listed, file = is_behind[lacking[0]]
+        trusted_by_key_file = {"ca.key": (state.authorities, "ca.crt"), "sa.key": (state.token_keys, "sa.pub")}
+        listed, file = trusted_by_key_file[lacking[0]]
         if listed[0] not in pem_blocks((pki / file).read_text()):
             raise MissedKeyError(f"the cluster has replaced {lacking[0]} while this master was away")
         raise ValueError(f"it is older than {pki / lacking[0]}")
@@ -202,7 +202,7 @@ def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
         return None  # The caller reports the missing key.
     if is_master and _unlisted_key_files(pki, state):
         return None  # The keys were replaced outside of a rotation.
-    write_if_changed(pki / "ca.crt", bundle_of(pki, state))
+    write_if_changed(pki / "ca.crt", trusted_ca_bundle(pki, state))
     if is_master:
         write_if_changed(pki / "sa.pub", "".join(state.token_keys))
         unsealed = _unseal(read_key(pki / "ca.key"), state)
@@ -212,18 +212,18 @@ def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
     return state
 
 
-def bundle_of(pki: Path, state: Rotation) -> str:
+def trusted_ca_bundle(pki: Path, state: Rotation) -> str:
     """The CAs of a state (PEM). If this host has extended a CA's validity, the extended copy is kept."""
     present = []
     with suppress(FileNotFoundError, ValueError):
         present = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
 
-    def kept(block: str) -> str:
+    def extended_copy(block: str) -> str:
         listed = parse_certificate(block)
         longer = (each for each in present if authorities.covers(each, listed) and not authorities.covers(listed, each))
         return next(map(pem_of, longer), block)
 
-    return "".join(map(kept, state.authorities))
+    return "".join(map(extended_copy, state.authorities))
 
 
 def _unseal(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:

@@ -29,7 +29,7 @@ from knarr.kits.system.paths import make_directory
 RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
-STAMP_VERSION = 3  # raise it when a release needs other certificates, so that the check of an older one does not count
+STAMP_VERSION = 3  # Raise this when a release needs different certificates, to invalidate older stamps.
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these; see agent/local_volumes.py.
 LOST_AND_FOUND = "lost+found"  # It exists if a disk is mounted as the data directory.

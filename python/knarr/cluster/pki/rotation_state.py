@@ -64,7 +64,7 @@ def secret_value(secret: Mapping[str, Any] | None, key: str) -> str:
     return base64.b64decode(((secret or {}).get("data") or {}).get(key) or "").decode(errors="replace")
 
 
-def document_in(secret: Mapping[str, Any] | None) -> str:
+def rotation_document(secret: Mapping[str, Any] | None) -> str:
     return secret_value(secret, FIELD)
 
 

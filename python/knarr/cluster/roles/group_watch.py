@@ -132,7 +132,7 @@ class GroupWatch:
             return None
 
     def _check_files(self) -> None:
-        """Stop if the store's files were deleted. It would go on acknowledging writes that a restart loses."""
+        """Stop serving if the store's files were deleted, because a restart would lose all later writes."""
         config = self._config
         if config.store or self._is_data_dir_deleted():
             return

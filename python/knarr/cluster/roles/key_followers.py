@@ -61,7 +61,7 @@ def apply_document(config: Config, document: str) -> None:
         host_certificates.ensure(config)
 
 
-def _is_earlier(document: str, other: str) -> bool:
+def _has_lower_serial(document: str, other: str) -> bool:
     """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
     try:
         return rotation_state.parse(document).serial < rotation_state.parse(other).serial
@@ -81,7 +81,9 @@ class ServerFollower:
         self._local = local
         self._reload_certificates = reload_certificates
         self._seen = rotation_state.local_document(config.paths.pki)
-        self._is_due = bool(self._seen) and rotation_state.parse(self._seen).serial != loaded_serial(config, "server")
+        self._needs_publishing = bool(self._seen) and rotation_state.parse(self._seen).serial != loaded_serial(
+            config, "server"
+        )
         self._failure = ""
         self._missed: MissedRotation | None = None
         self._thread: threading.Thread | None = None
@@ -131,22 +133,22 @@ class ServerFollower:
             secret = self._local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
         except NotFound:
             return ""
-        return rotation_state.document_in(secret)
+        return rotation_state.rotation_document(secret)
 
     def _load(self) -> None:
         document = self._read_document()
-        if document and document != self._seen and not _is_earlier(document, self._seen):
+        if document and document != self._seen and not _has_lower_serial(document, self._seen):
             apply_document(self._config, document)
             self._reload_certificates()
-            self._seen, self._is_due = document, True
+            self._seen, self._needs_publishing = document, True
 
     def _follow(self) -> None:
         self._load()
-        if self._is_due and (state := rotation_state.read_local(self._config.paths.pki)):
+        if self._needs_publishing and (state := rotation_state.read_local(self._config.paths.pki)):
             self._publish_client_ca(state)
             mark_loaded(self._config, "server", state.serial)
             log.info("followed the rotation of the keys", extra={"stage": state.stage})
-        self._is_due = False
+        self._needs_publishing = False
 
     def _publish_client_ca(self, state: rotation_state.Rotation) -> None:
         from knarr.apiserver.bootstrap.objects import publish_client_ca

@@ -44,7 +44,7 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
         seen = ""
         while not watching.done():
             changed.clear()
-            document = rotation_state.document_in(sink.objects.get((NAMESPACE, SECRET)))
+            document = rotation_state.rotation_document(sink.objects.get((NAMESPACE, SECRET)))
             if document and (document != seen or not _is_reported(config, companion)):
                 await _follow_document(config, companion, document)
                 seen = document

@@ -84,7 +84,7 @@ def run(config: Config) -> None:
         supervised = notify.is_supervised()
         notify.report_ready()
         backups.start()
-        # a signal interrupts the wait, and its handler runs in between
+        # Signal handlers still run during the waits below.
         loaded_mtimes = certificate_mtimes(config)
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)

@@ -28,8 +28,8 @@ def check(config: Config) -> None:
 
 
 def check_log_path(config: Config, before: Config | None) -> None:
-    """Raises Refusal if a new path cannot be written. A later fault must not keep the master down; `knarr status` shows
-    that."""
+    """Raises Refusal if a new log path cannot be written. An unchanged path is not checked, so that the master still
+    starts; `knarr status` reports its errors."""
     if not config.audit_log_path or (before is not None and before.audit_log_path == config.audit_log_path):
         return
     path = Path(config.audit_log_path)

@@ -1,4 +1,4 @@
-"""The settings for login by OIDC: an AuthenticationConfiguration, or the flags `--oidc-...`, which are short for one.
+"""The settings for login by OIDC: an AuthenticationConfiguration, or the flags `--oidc-...`, which are its short form.
 
 The rules are kube-apiserver's (apiserver `pkg/apis/apiserver/validation`). The core compiles the expressions.
 """
@@ -200,11 +200,11 @@ def _check_claim_or_expression(steps: Steps, given: Object, *, required: bool) -
 
 def _check_rules(steps: Steps, provider: Object) -> Problems:
     for index, rule in enumerate(provider.get("claimValidationRules", [])):
-        place = (*steps, "claimValidationRules", index)
-        yield from _check_claim_or_expression(place, rule, required=True)
+        rule_path = (*steps, "claimValidationRules", index)
+        yield from _check_claim_or_expression(rule_path, rule, required=True)
         for field, other in (("claim", "message"), ("expression", "requiredValue")):
             if rule.get(field) and rule.get(other):
-                yield (*place, other), f"cannot be combined with {field}"
+                yield (*rule_path, other), f"cannot be combined with {field}"
     for rules in ("claimValidationRules", "userValidationRules"):
         for field in ("claim", "expression"):
             yield from _check_unique((*steps, rules), [rule.get(field) for rule in provider.get(rules, [])], field)

@@ -14,7 +14,7 @@ from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NEVER
 
 STORE_RESERVE_BYTES: Final = 64 << 20
-"""What a backup leaves free on the store's disk. A store that cannot write stops."""
+"""The space that a backup leaves free on the store's disk, because a full disk stops the store."""
 
 
 def check(config: Config) -> None:

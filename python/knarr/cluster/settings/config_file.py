@@ -96,7 +96,7 @@ def add_entry(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode
     directory = os.path.dirname(found.path)
     with locate_errors(found.path, key_node):
         key = prefix + scalar_text("a key", key_node)
-        setting = setting_of(key)
+        setting = find_setting(key)
         if setting.field in found.lines:
             raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
         found.lines[setting.field] = key_node.line
@@ -147,7 +147,7 @@ def read_entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
     return documents[0].entries
 
 
-def setting_of(key: str) -> Setting:
+def find_setting(key: str) -> Setting:
     if setting := KEYS.get(re.sub(rf"^{SECTION}\.", f"{SECTION}-", key)):
         return setting
     if key in COMMAND_LINE_ONLY:

@@ -64,8 +64,8 @@ def parse_endpoint(key: str, text: str) -> LogEndpoint:
 
 
 def check_files(config: Config, before: Config | None) -> None:
-    """Raises Refusal if a new endpoint's files cannot be used. A file that is lost later must not keep the host down;
-    `knarr status` shows that."""
+    """Raises Refusal if a new endpoint's files cannot be used. Unchanged endpoints are not checked, so that the host
+    still starts; `knarr status` reports their errors."""
     known = () if before is None else (store_endpoint(before), *forward_endpoints(before))
     for flag, endpoints in (("--logs-store", (store_endpoint(config),)), ("--logs-forward", forward_endpoints(config))):
         for each in endpoints:

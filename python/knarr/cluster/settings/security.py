@@ -24,15 +24,15 @@ READERS: Final = {
     "audit_policy_file": "knarr.client.audit_files:read_policy",
     "audit_webhook_config_file": "knarr.client.audit_files:read_webhook",
 }
-"""By field: the function that validates a file, and returns its content in a form that refers to no other file. It
-raises ValueError with the file and line. A path without a reader is each host's own: only whether it is set counts."""
+"""The reader of each setting's file. It validates the file, and returns its content with all referenced files inlined,
+or raises ValueError with the line. Paths without a reader may differ between masters, as long as all are set."""
 
 
 def is_set(config: Config, field: str) -> bool:
     return bool(getattr(config, field) != DEFAULTS[field])
 
 
-def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
+def load_security_files(config: Config, say: Callable[[str], None]) -> Config:
     """The settings with the current contents of their files. Raises Refusal."""
     saved, entries = config.file_contents(), []
     for field, path in _file_paths(config).items():

@@ -14,7 +14,7 @@ DEFAULT_BYTES_MAX: Final = 8192 * MIB
 BASE_MEMORY_BYTES: Final = 512 * MIB
 """What a master's processes and caches need besides the store."""
 MEMORY_PER_BYTE: Final = 4
-"""Reserve, Events and history each add up to a quarter of the quota, and verifying a backup loads a second copy."""
+"""Memory per byte of quota: reserve, Events and history add a quarter each, and verifying a backup loads a copy."""
 NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
 
 

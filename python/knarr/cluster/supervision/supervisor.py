@@ -402,7 +402,8 @@ class Supervisor:
         self.save_state()
 
     def record_failure(self, role: Role, refusal: Refusal) -> None:
-        """Save why a role cannot start, for `knarr status`. Raises it if the user still waits for the first start."""
+        """Save why a role cannot start, for `knarr status`. Raises the refusal if the user waits for the first
+        start."""
         if not self.announced:
             failures.forget_refusal(self.config)
         failures.save_refusal(self.config, role.name, refusal)

@@ -21,7 +21,7 @@ UNIT_NAME = "knarr.service"
 RUNTIME_UNITS = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 ENABLED_UNITS = Path("/etc/systemd/system/multi-user.target.wants")
 CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup/systemd"))
-CONTAINER_SCOPES = ("cri-containerd-.scope", "crio-.scope", "docker-.scope")  # each stands for all with its prefix
+CONTAINER_SCOPES = ("cri-containerd-.scope", "crio-.scope", "docker-.scope")  # systemd matches them as prefixes
 SYSTEMCTL_SECONDS_MAX = 900.0  # a job may take as long as the unit's TimeoutStopSec
 
 
@@ -107,7 +107,7 @@ def cgroup_of(pid: int) -> str:
 
 
 def move_to_own_cgroup(processes: Iterable[Process]) -> None:
-    """Move processes into the unit of this one. Raises OSError."""
+    """Move processes into the calling process's unit. Raises OSError."""
     own = cgroup_of(os.getpid())
     files = [file for root in CGROUP_ROOTS if (file := root / own.lstrip("/") / "cgroup.procs").exists()]
     for process in processes:

@@ -23,8 +23,8 @@ from knarr.kits.text.timestamps import parse_time
 _NAMESPACE: Final = "kube-public"
 _NAME: Final = "cluster-info"
 _TOKEN_TYPE: Final = "bootstrap.kubernetes.io/token"
-_SIGNATURE: Final = "jws-kubeconfig-"
-_MANAGED: Final = "knarr.dev/managed"
+_SIGNATURE_PREFIX: Final = "jws-kubeconfig-"
+_MANAGED_ANNOTATION: Final = "knarr.dev/managed"
 """Marks a ConfigMap that this controller created. Without this annotation, its kubeconfig is never rewritten."""
 _RETRY_SECONDS: Final = 5.0
 
@@ -63,14 +63,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if isinstance(found, ApiError) and not isinstance(found, NotFound):
         return Plan(requeue_after=_RETRY_SECONDS, report=[f"{_NAME} cannot be read: {found}"])
     current = {} if isinstance(found, ApiError) else found.get("data") or {}
-    is_managed = isinstance(found, ApiError) or _MANAGED in (found["metadata"].get("annotations") or {})
-    kubeconfig = (_kubeconfig(views) if is_managed else "") or current.get("kubeconfig")
+    is_managed = isinstance(found, ApiError) or _MANAGED_ANNOTATION in (found["metadata"].get("annotations") or {})
+    kubeconfig = (_public_kubeconfig(views) if is_managed else "") or current.get("kubeconfig")
     if not kubeconfig:
         return plan
-    data = {name: value for name, value in current.items() if not name.startswith(_SIGNATURE)}
-    data |= {"kubeconfig": kubeconfig} | {_SIGNATURE + token.id: _signature(kubeconfig, token) for token in tokens}
+    data = {name: value for name, value in current.items() if not name.startswith(_SIGNATURE_PREFIX)}
+    data |= {"kubeconfig": kubeconfig} | {
+        _SIGNATURE_PREFIX + token.id: _detached_signature(kubeconfig, token) for token in tokens
+    }
     if isinstance(found, ApiError):
-        metadata = {"name": _NAME, "annotations": {_MANAGED: "true"}}
+        metadata = {"name": _NAME, "annotations": {_MANAGED_ANNOTATION: "true"}}
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
         plan.writes += [Write("create", CONFIG_MAPS, _NAMESPACE, body=body)] if tokens else []
     elif data != current:
@@ -87,12 +89,14 @@ def _parse_signing_token(row: Secret, now: datetime) -> Token | None:
         seconds_left = (parse_time(expiration) - now).total_seconds() if expiration else None
     except (ValueError, TypeError):  # TypeError: a time without a zone
         return None
-    is_named = (row.namespace, row.name) == ("kube-system", f"bootstrap-token-{id}") and len(id) == 6 and id.isalnum()
+    has_valid_name = (
+        (row.namespace, row.name) == ("kube-system", f"bootstrap-token-{id}") and len(id) == 6 and id.isalnum()
+    )
     is_expired = seconds_left is not None and seconds_left <= 0
-    return Token(id, secret, seconds_left) if is_named and secret and signs == "true" and not is_expired else None
+    return Token(id, secret, seconds_left) if has_valid_name and secret and signs == "true" and not is_expired else None
 
 
-def _kubeconfig(views: Views) -> str:
+def _public_kubeconfig(views: Views) -> str:
     """A kubeconfig with the server and its CA but no credentials, or "" if those settings are missing."""
     ca, server = views.settings.get("root_ca"), views.settings.get("server_url")
     if not ca or not server:
@@ -101,7 +105,7 @@ def _kubeconfig(views: Views) -> str:
     return yaml_dump({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]})
 
 
-def _signature(content: str, token: Token) -> str:
+def _detached_signature(content: str, token: Token) -> str:
     """A JWS without its content (RFC 7515, appendix F). kubeadm compares the text, including the header."""
     header = _base64url(json_dumps({"alg": "HS256", "kid": token.id}))
     signed = f"{header}.{_base64url(content.encode())}".encode()

@@ -26,8 +26,8 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _SIGNERS_RULE: Final = {"apiGroups": ["certificates.k8s.io"], "resources": ["signers"]}
-_DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
-_PENDING_MAX: Final = timedelta(hours=24)
+_DECIDED_TTL: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
+_PENDING_TTL: Final = timedelta(hours=24)
 _REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
 
 
@@ -41,55 +41,55 @@ class Request(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a CertificateSigningRequest."""
     plan = Plan()
-    found = views[Request].get("", split(key)[1])
-    if found is None:
+    csr = views[Request].get("", split(key)[1])
+    if csr is None:
         return plan
-    where = (CERTIFICATE_SIGNING_REQUESTS, "", found.name)
-    plan.requeue_after = left = _seconds_left(found, now)
+    where = (CERTIFICATE_SIGNING_REQUESTS, "", csr.name)
+    plan.requeue_after = left = _seconds_until_deletion(csr, now)
     if left is not None and left <= 0:
-        return Plan([Write("delete", *where, uid=found.uid, revision=found.revision, missing_ok=True)])
-    if found.spec["signerName"] == KUBELET_CLIENT and not found.conditions and not found.certificate:
+        return Plan([Write("delete", *where, uid=csr.uid, revision=csr.revision, missing_ok=True)])
+    if csr.spec["signerName"] == KUBELET_CLIENT and not csr.conditions and not csr.certificate:
         from knarr.controllers.access._certificates import approval
 
         plan.requeue_after = _REVIEW_SECONDS
-        if approved := approval.condition(views, found.spec):
+        if approved := approval.condition(views, csr.spec):
             decided = {"status": {"conditions": [approved | _condition_timestamps(now)]}}
-            plan.writes.append(Write("patch", *where, decided, "approval", uid=found.uid, revision=found.revision))
+            plan.writes.append(Write("patch", *where, decided, "approval", uid=csr.uid, revision=csr.revision))
     authority, signing_key = (views.settings.get(name) for name in ("root_ca", "signing_key"))
-    if authority and signing_key and _awaits_signature(found):
-        body = {"status": _sign(found, str(authority), str(signing_key), now)}
-        plan.writes.append(Write("patch", *where, body, "status", uid=found.uid, revision=found.revision))
+    if authority and signing_key and _awaits_signature(csr):
+        body = {"status": _sign(csr, str(authority), str(signing_key), now)}
+        plan.writes.append(Write("patch", *where, body, "status", uid=csr.uid, revision=csr.revision))
     return plan
 
 
-def _awaits_signature(found: Request) -> bool:
-    approved = condition_status(found.conditions, "Approved") == "True"
-    closed = found.certificate or condition(found.conditions, "Denied") or condition(found.conditions, "Failed")
-    return approved and not closed and found.spec["signerName"] in _SIGNERS
+def _awaits_signature(csr: Request) -> bool:
+    approved = condition_status(csr.conditions, "Approved") == "True"
+    closed = csr.certificate or condition(csr.conditions, "Denied") or condition(csr.conditions, "Failed")
+    return approved and not closed and csr.spec["signerName"] in _SIGNERS
 
 
-def _sign(found: Request, authority: str, signing_key: str, now: datetime) -> Object:
+def _sign(csr: Request, authority: str, signing_key: str, now: datetime) -> Object:
     """The new status: a certificate, or the condition Failed."""
     from knarr.controllers.access._certificates import signers
 
     try:
-        return {"certificate": base64.b64encode(signers.issue(found.spec, authority, signing_key, now)).decode()}
+        return {"certificate": base64.b64encode(signers.issue(csr.spec, authority, signing_key, now)).decode()}
     except signers.Rejected as error:
         failed = {"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": str(error)}
-        return {"conditions": [*(found.conditions or ()), failed | _condition_timestamps(now)]}
+        return {"conditions": [*(csr.conditions or ()), failed | _condition_timestamps(now)]}
 
 
 def _condition_timestamps(now: datetime) -> Object:
     return {"lastUpdateTime": format_time(now), "lastTransitionTime": format_time(now)}
 
 
-def _seconds_left(found: Request, now: datetime) -> float | None:
+def _seconds_until_deletion(csr: Request, now: datetime) -> float | None:
     """Seconds until the request is deleted, or None if it is kept, for example while it waits for its signer."""
-    periods = [] if found.conditions else [(time_or_none(found.created), _PENDING_MAX)]
-    for each in found.conditions or ():
-        issued = found.certificate if each.get("type") == "Approved" else None
+    periods = [] if csr.conditions else [(time_or_none(csr.created), _PENDING_TTL)]
+    for each in csr.conditions or ():
+        issued = csr.certificate if each.get("type") == "Approved" else None
         if issued or each.get("type") in ("Denied", "Failed"):
-            periods.append((time_or_none(each.get("lastUpdateTime")), _DECIDED_MAX))
+            periods.append((time_or_none(each.get("lastUpdateTime")), _DECIDED_TTL))
         if issued:
             from knarr.controllers.access._certificates import signers
 

@@ -22,10 +22,10 @@ from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.kits.crypto.pem import key_id_of_secret
 
 TYPE: Final = "kubernetes.io/service-account-token"
-_NAME: Final = "kubernetes.io/service-account.name"
-_UID: Final = "kubernetes.io/service-account.uid"
+_NAME_ANNOTATION: Final = "kubernetes.io/service-account.name"
+_UID_ANNOTATION: Final = "kubernetes.io/service-account.uid"
 _LIFETIME_SECONDS: Final = 1 << 32  # the maximum lifetime of a token: 136 years
-_RETRY: Final = 5.0  # a refused token is requested again after this many seconds
+_RETRY_SECONDS: Final = 5.0  # a refused token is requested again after this many seconds
 
 
 class Secret(ObjectRow):
@@ -77,10 +77,10 @@ def _unlist_secret(views: Views, plan: Plan, owner: tuple[str, str], secret: str
 def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
     account = views[ServiceAccount].get(secret.namespace, secret.account or "")
     uid = account.uid if account is not None else ""
-    if not uid or (secret.account_uid and secret.account_uid != uid):  # it may just be too new for the view
+    if not uid or (secret.account_uid and secret.account_uid != uid):  # The view may lack a new account.
         (found,) = views.ask(Question(SERVICE_ACCOUNTS.path(secret.namespace, secret.account or "")))
         if isinstance(found, ApiError) and not isinstance(found, NotFound):
-            plan.requeue_after = _RETRY
+            plan.requeue_after = _RETRY_SECONDS
             return
         uid = "" if isinstance(found, ApiError) else found["metadata"]["uid"]
     if not uid or (secret.account_uid and secret.account_uid != uid):
@@ -93,16 +93,16 @@ def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
     if not secret.token or key_id_of_secret(secret.token) in views.settings.get("old_token_keys", ()):
         (answer,) = views.ask(_token_request(secret))
         if isinstance(answer, ApiError):
-            plan.requeue_after = _RETRY
+            plan.requeue_after = _RETRY_SECONDS
             return
         data["token"] = _base64(answer["status"]["token"])
     if data:
-        body = {"metadata": {"annotations": {_NAME: secret.account, _UID: uid}}, "data": data}
+        body = {"metadata": {"annotations": {_NAME_ANNOTATION: secret.account, _UID_ANNOTATION: uid}}, "data": data}
         plan.writes.append(patch_object(SECRETS, secret, body, revision=secret.revision, missing_ok=True))
 
 
 def _token_request(secret: Secret) -> Question:
-    """A token that is valid as long as the Secret exists."""
+    """Build the request for a token that is valid as long as the Secret exists."""
     bound = {"apiVersion": "v1", "kind": "Secret", "name": secret.name, "uid": secret.uid}
     spec = {"expirationSeconds": _LIFETIME_SECONDS, "boundObjectRef": bound}
     body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}

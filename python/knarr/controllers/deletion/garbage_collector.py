@@ -32,7 +32,7 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 
 _FOREGROUND: Final = "foregroundDeletion"
 _ORPHAN: Final = "orphan"
-_UNKNOWN_PERIOD: Final = 30.0  # seconds until an owner of an unserved kind is looked up again
+_RECHECK_SECONDS: Final = 30.0  # seconds until an owner of an unserved kind is looked up again
 
 
 class GraphNode(NamedTuple):
@@ -43,16 +43,16 @@ class GraphNode(NamedTuple):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the uid of an object that some view has known."""
     plan = Plan()
-    found = _find_by_uid(views, key)
-    if found is None:
+    node = _find_by_uid(views, key)
+    if node is None:
         for dependent in _dependents(views, key):
             _check_owners(views, plan, dependent, gone=key)
-    elif found.row.deleted is None:
-        _check_owners(views, plan, found)
-    elif _ORPHAN in (found.row.finalizers or []):
-        _orphan_dependents(views, plan, found)
-    elif _FOREGROUND in (found.row.finalizers or []):
-        _delete_in_foreground(views, plan, found)
+    elif node.row.deleted is None:
+        _check_owners(views, plan, node)
+    elif _ORPHAN in (node.row.finalizers or []):
+        _orphan_dependents(views, plan, node)
+    elif _FOREGROUND in (node.row.finalizers or []):
+        _delete_in_foreground(views, plan, node)
     return plan
 
 
@@ -68,18 +68,18 @@ def _dependents(views: Views, uid: str) -> list[GraphNode]:
     return [GraphNode(resource, row) for resource, lens in views.catalog.entries.items() for row in lens.owned_by(uid)]
 
 
-def _own_dependents(views: Views, owner: Meta) -> list[GraphNode]:
-    """The dependents that the owner can really own. An object in another namespace must not block its deletion."""
+def _valid_dependents(views: Views, owner: Meta) -> list[GraphNode]:
+    """The dependents within the owner's scope. An object in another namespace must not block its deletion."""
     return [each for each in _dependents(views, owner.uid) if owner.namespace in ("", each.row.namespace)]
 
 
-def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") -> None:
+def _check_owners(views: Views, plan: Plan, node: GraphNode, gone: str = "") -> None:
     """Delete the object if all its owners are gone. gone: the uid of an owner whose deletion was seen. Any other owner
     that is missing from the views may just be new, so the server is asked before anything is deleted."""
-    row = found.row
+    row = node.row
     if row.deleted is not None:
         return
-    solid: list[dict[str, Any]] = []
+    existing: list[dict[str, Any]] = []
     dangling: list[dict[str, Any]] = []
     waiting: list[dict[str, Any]] = []
     checks: list[Write] = []
@@ -89,15 +89,15 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             # A CRD is deleted right after its objects. Its last view shows whether the owner was deleted too.
             where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
-            plan.requeue_after = _UNKNOWN_PERIOD
+            plan.requeue_after = _RECHECK_SECONDS
             if not views.catalog.complete:
                 return
             # The kind is not served (any more, or yet), so nothing is deleted because of it.
             plan.report.append(f"owner kind {owner.get('kind')} is not served")
-            solid.append(owner)
+            existing.append(owner)
             continue
         if where[0].namespaced and not row.namespace:
-            plan.events.append(_invalid_namespace_event(found, owner))
+            plan.events.append(_invalid_namespace_event(node, owner))
             return
         live = _find_owner(where, row, owner)
         if live is None:
@@ -109,16 +109,16 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
         elif live.deleted is not None and _FOREGROUND in (live.finalizers or []):
             waiting.append(owner)
         else:
-            solid.append(owner)
-    group = 1 if checks else 0  # Without own checks, do not wait for another dependent's, which may keep failing.
-    if solid:
+            existing.append(owner)
+    group = 1 if checks else 0  # Group 0 does not wait for other dependents' checks, which may keep failing.
+    if existing:
         dropped = {owner["uid"] for owner in (*dangling, *waiting)}
         if dropped:
-            plan.writes += [*checks, _remove_owners(found, dropped, group)]
+            plan.writes += [*checks, _remove_owners(node, dropped, group)]
         return
     if waiting and _has_blocking_dependents(views, row):
         # Its own dependents block it, so it is deleted in the foreground, after them.
-        plan.writes += [*checks, _delete(found, "Foreground", group)]
+        plan.writes += [*checks, _delete(node, "Foreground", group)]
         return
     if waiting or dangling:
         if _ORPHAN in (row.finalizers or []):
@@ -127,11 +127,11 @@ def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") ->
             policy = "Foreground"
         else:
             policy = "Background"
-        plan.writes += [*checks, _delete(found, policy, group)]
+        plan.writes += [*checks, _delete(node, policy, group)]
 
 
-def _invalid_namespace_event(found: GraphNode, owner: dict[str, Any]) -> Event:
-    regarding = reference(found.resource, "", found.row.name, found.row.uid)
+def _invalid_namespace_event(node: GraphNode, owner: dict[str, Any]) -> Event:
+    regarding = reference(node.resource, "", node.row.name, node.row.uid)
     text = f"a cluster-scoped object cannot be owned by {owner.get('kind')} {owner.get('name')}, which is namespaced"
     return Event(regarding, "OwnerRefInvalidNamespace", text, "Warning")
 
@@ -145,24 +145,24 @@ def _find_owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, 
 
 
 def _has_blocking_dependents(views: Views, row: Meta) -> bool:
-    return any(_blocks_owner_deletion(dependent.row, row.uid) for dependent in _own_dependents(views, row))
+    return any(_blocks_owner_deletion(dependent.row, row.uid) for dependent in _valid_dependents(views, row))
 
 
 def _blocks_owner_deletion(dependent: Meta, uid: str) -> bool:
     return any(owner.get("uid") == uid and owner.get("blockOwnerDeletion") for owner in dependent.owners or [])
 
 
-def _delete_in_foreground(views: Views, plan: Plan, found: GraphNode) -> None:
+def _delete_in_foreground(views: Views, plan: Plan, node: GraphNode) -> None:
     """Delete the dependents; if none of them blocks, remove the finalizer."""
-    dependents = _own_dependents(views, found.row)
-    blocking = [dependent for dependent in dependents if _blocks_owner_deletion(dependent.row, found.row.uid)]
+    dependents = _valid_dependents(views, node.row)
+    blocking = [dependent for dependent in dependents if _blocks_owner_deletion(dependent.row, node.row.uid)]
     for dependent in dependents:
         _check_owners(views, plan, dependent)
     if not blocking:
-        plan.writes.append(_remove_finalizer(found, _FOREGROUND))
-    elif _in_cycle(views, found.row.uid):
+        plan.writes.append(_remove_finalizer(node, _FOREGROUND))
+    elif _in_cycle(views, node.row.uid):
         # Break the ownership cycle: this object stops blocking its owners, so that they can be deleted.
-        plan.writes.append(_unblock_owners(found))
+        plan.writes.append(_unblock_owners(node))
     else:
         plan.report.append(f"{len(blocking)} dependents block")
 
@@ -183,45 +183,43 @@ def _in_cycle(views: Views, uid: str) -> bool:
     return False
 
 
-def _orphan_dependents(views: Views, plan: Plan, found: GraphNode) -> None:
-    for dependent in _own_dependents(views, found.row):
-        plan.writes.append(_remove_owners(dependent, {found.row.uid}, 1))
+def _orphan_dependents(views: Views, plan: Plan, node: GraphNode) -> None:
+    for dependent in _valid_dependents(views, node.row):
+        plan.writes.append(_remove_owners(dependent, {node.row.uid}, 1))
     if not views.catalog.unlisted:
-        plan.writes.append(_remove_finalizer(found, _ORPHAN))
+        plan.writes.append(_remove_finalizer(node, _ORPHAN))
     else:
-        # A dependent that no view has would keep its reference, and be deleted later.
+        # Keep the finalizer: a dependent of an unlisted kind would keep its reference, and be deleted later.
         text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.unlisted)}"
-        regarding = reference_to(found.resource, found.row)
+        regarding = reference_to(node.resource, node.row)
         plan.events.append(Event(regarding, "OrphaningDelayed", text, "Warning"))
-        plan.requeue_after = _UNKNOWN_PERIOD
+        plan.requeue_after = _RECHECK_SECONDS
 
 
-def _remove_owners(found: GraphNode, uids: set[str], group: int) -> Write:
-    kept = [owner for owner in found.row.owners or [] if owner.get("uid") not in uids]
-    return _patch_metadata(found, group, ownerReferences=kept or None)
+def _remove_owners(node: GraphNode, uids: set[str], group: int) -> Write:
+    kept = [owner for owner in node.row.owners or [] if owner.get("uid") not in uids]
+    return _patch_metadata(node, group, ownerReferences=kept or None)
 
 
-def _unblock_owners(found: GraphNode) -> Write:
+def _unblock_owners(node: GraphNode) -> Write:
     """Keep the owner references, but do not let owners wait for this object."""
-    owners = [owner | {"blockOwnerDeletion": False} for owner in found.row.owners or []]
-    return _patch_metadata(found, group=1, ownerReferences=owners)
+    owners = [owner | {"blockOwnerDeletion": False} for owner in node.row.owners or []]
+    return _patch_metadata(node, group=1, ownerReferences=owners)
 
 
-def _remove_finalizer(found: GraphNode, finalizer: str) -> Write:
-    return _patch_metadata(
-        found, group=2, finalizers=[name for name in found.row.finalizers or [] if name != finalizer]
-    )
+def _remove_finalizer(node: GraphNode, finalizer: str) -> Write:
+    return _patch_metadata(node, group=2, finalizers=[name for name in node.row.finalizers or [] if name != finalizer])
 
 
-def _patch_metadata(found: GraphNode, group: int, **fields: object) -> Write:
+def _patch_metadata(node: GraphNode, group: int, **fields: object) -> Write:
     """A merge patch, which works for every kind. It replaces whole lists, so it is conditional on the revision."""
-    resource, row = found
+    resource, row = node
     return patch_object(resource, row, {"metadata": fields}, revision=row.revision, missing_ok=True, group=group)
 
 
-def _delete(found: GraphNode, policy: str, group: int) -> Write:
+def _delete(node: GraphNode, policy: str, group: int) -> Write:
     """A deletion that is conditional on the revision, so that a change of owners leads to a new decision."""
-    resource, row = found
+    resource, row = node
     return delete_object(resource, row, revision=row.revision, propagation=policy, group=group)
 
 

@@ -22,8 +22,8 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, parse_time
 
-_POLL_SECONDS: Final = 0.3  # while the contents are being deleted
-_SLOW_POLL_SECONDS: Final = 5.0  # once only finalizers or terminating pods are left
+_POLL_SECONDS: Final = 0.3  # The interval while the contents are being deleted.
+_SLOW_POLL_SECONDS: Final = 5.0  # The interval once only finalizers or terminating pods are left.
 _NOT_SERVED: Final = (404, 405)  # the kind was removed after discovery
 
 
@@ -132,7 +132,7 @@ def _conditions(
     }
     names = ", ".join(f"{name} has {count} resource instances" for name, count in sorted(staying.items()) if count)
     finalizers = Counter(finalizer for _, rows in remaining for row in rows for finalizer in row.finalizers or [])
-    held = ", ".join(f"{name} in {count} resource instances" for name, count in sorted(finalizers.items()))
+    finalizer_counts = ", ".join(f"{name} in {count} resource instances" for name, count in sorted(finalizers.items()))
     failures = "; ".join(sorted(views.catalog.failures))
     wanted = (
         (
@@ -161,8 +161,8 @@ def _conditions(
         ),
         (
             "NamespaceFinalizersRemaining",
-            bool(held),
-            ("SomeFinalizersRemain", f"Some content in the namespace has finalizers remaining: {held}"),
+            bool(finalizer_counts),
+            ("SomeFinalizersRemain", f"Some content in the namespace has finalizers remaining: {finalizer_counts}"),
             ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
         ),
     )

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
-from knarr.controllers._discovery import find_resource, has_scale
+from knarr.controllers._discovery import find_resource, has_scale_subresource
 from knarr.controllers.runtime.declare import ObjectRow, Question, Views, Watch
 from knarr.kits.objects import find_controller
 
@@ -111,7 +111,7 @@ def _scalable_resource(views: Views, owner: Object) -> Resource:
     resource = find_resource(views, owner)
     if resource is None:
         raise UnknownScale(f'no matches for kind "{owner["kind"]}" in version "{owner["apiVersion"]}"')
-    if not has_scale(views, resource):
+    if not has_scale_subresource(views, resource):
         raise UnknownScale(f"{resource.group_resource} does not implement the scale subresource")
     return resource
 

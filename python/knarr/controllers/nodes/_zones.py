@@ -2,7 +2,7 @@
 network.
 
     zone         nodes that are not ready                  evictions begin at
-    normal       fewer than below                          one node in 10 s
+    normal       fewer than in partial                     one node in 10 s
     partial      more than 2, and at least 55 %            one in 100 s; none where the zone has 50 nodes or fewer
     full         all                                       one in 10 s: others are healthy, so the zone is really gone
     every zone is full: none at all, and those that have begun are cancelled
@@ -18,12 +18,12 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 _REFRESH_SECONDS: Final = 1.0  # how long the result of checking all nodes is reused
-_NODES_PER_SECOND: Final = 2000  # a large cluster reuses it longer: one second for this many nodes
+_NODES_PER_SECOND: Final = 2000  # The refresh interval grows by one second per this many nodes.
 _NEVER: Final = float("inf")
 
 
 class Rates(NamedTuple):
-    """Named like the flags of kube-controller-manager. Rates are nodes per second."""
+    """The eviction limits, named like kube-controller-manager's flags. Rates are nodes per second."""
 
     node_eviction_rate: float = 0.1
     secondary_node_eviction_rate: float = 0.01
@@ -41,7 +41,7 @@ class Zone:
 
     rate: float  # nodes per second
     tokens: float = 1.0  # how many nodes may start evictions now; capped at 1
-    at: datetime | None = None
+    refilled_at: datetime | None = None
 
 
 @dataclass(slots=True)
@@ -57,7 +57,7 @@ class Zones:
         seconds = max(_REFRESH_SECONDS, self.nodes / _NODES_PER_SECOND)
         return self.checked is not None and abs((now - self.checked).total_seconds()) < seconds
 
-    def refresh(self, nodes: Iterable[tuple[str, bool | None]], given: Rates, now: datetime) -> None:
+    def refresh(self, nodes: Iterable[tuple[str, bool | None]], rates: Rates, now: datetime) -> None:
         """Update each zone's rate. `nodes` has each node's zone and readiness, which is None for an excluded node."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
@@ -66,27 +66,27 @@ class Zones:
                 count[ready] += 1
         self.checked, self.nodes = now, sum(map(sum, counts.values()))
         self.stopped = self.nodes > 0 and sum(ready for _, ready in counts.values()) == 0
-        self.zones = {name: self.zones.get(name, Zone(given.node_eviction_rate)) for name in counts}
-        for name, (unhealthy, well) in counts.items():
-            self.zones[name].rate = _eviction_rate(unhealthy, well, given)
+        self.zones = {name: self.zones.get(name, Zone(rates.node_eviction_rate)) for name in counts}
+        for name, (unhealthy, healthy) in counts.items():
+            self.zones[name].rate = _eviction_rate(unhealthy, healthy, rates)
 
     def wait(self, name: str, now: datetime) -> float:
         """Take an eviction token from the zone and return 0, or return the seconds until a token is available."""
         zone = self.zones.get(name)
         if zone is None or self.stopped or zone.rate <= 0:
             return _NEVER
-        if zone.at is not None:
-            zone.tokens = min(1.0, zone.tokens + (now - zone.at).total_seconds() * zone.rate)
-        zone.at = now
+        if zone.refilled_at is not None:
+            zone.tokens = min(1.0, zone.tokens + (now - zone.refilled_at).total_seconds() * zone.rate)
+        zone.refilled_at = now
         if zone.tokens < 1.0:
             return (1.0 - zone.tokens) / zone.rate
         zone.tokens = 0.0
         return 0.0
 
 
-def _eviction_rate(unhealthy: int, ready: int, given: Rates) -> float:
-    partial = ready > 0 and unhealthy > 2 and unhealthy / (unhealthy + ready) >= given.unhealthy_zone_threshold
+def _eviction_rate(unhealthy: int, ready: int, rates: Rates) -> float:
+    partial = ready > 0 and unhealthy > 2 and unhealthy / (unhealthy + ready) >= rates.unhealthy_zone_threshold
     if not partial:
-        return given.node_eviction_rate
-    large = unhealthy + ready > given.large_cluster_size_threshold
-    return given.secondary_node_eviction_rate if large else 0.0
+        return rates.node_eviction_rate
+    large = unhealthy + ready > rates.large_cluster_size_threshold
+    return rates.secondary_node_eviction_rate if large else 0.0

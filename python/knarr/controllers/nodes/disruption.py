@@ -25,10 +25,10 @@ from knarr.controllers.runtime.plan import Event, Plan
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 from knarr.kits.text.timestamps import format_time, time_or_none
 
-_ALLOWED: Final = "DisruptionAllowed"
-_DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
+_CONDITION_TYPE: Final = "DisruptionAllowed"
+_DELETION_TIMEOUT: Final = 120.0  # seconds within which an evicted pod must be deleted
 _AMBIGUOUS_SECONDS = 10.0
-_RECHECK: Final = 15.0  # seconds until a scale is requested again, because no watch reports its changes
+_RECHECK_SECONDS: Final = 15.0  # seconds until a scale is requested again, because no watch reports its changes
 
 
 class Budget(ObjectRow):
@@ -50,18 +50,18 @@ class Pod(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a PodDisruptionBudget."""
     plan = Plan()
-    found = views[Budget].get(*split(key))
-    if found is None:
+    budget = views[Budget].get(*split(key))
+    if budget is None:
         views.memory.pop(key, None)
         return plan
-    pods = views[Pod].selected(found.selector, found.namespace)
-    before = found.status or {}
-    regarding = reference_to(POD_DISRUPTION_BUDGETS, found)
+    pods = views[Pod].selected(budget.selector, budget.namespace)
+    before = budget.status or {}
+    regarding = reference_to(POD_DISRUPTION_BUDGETS, budget)
     events: list[Event] = []
     try:
-        total, desired = _expected_pods(views, found, pods)
+        total, desired = _expected_pods(views, budget, pods)
     except _scales.UnknownScale as error:
-        plan.requeue_after = _RECHECK
+        plan.requeue_after = _RECHECK_SECONDS
         message = f"Failed to calculate the number of expected pods: {error}"
         events.append(Event(regarding, "CalculateExpectedPodCountFailed", message, "Warning"))
         # Allow no evictions while their effect is unknown.
@@ -69,17 +69,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         verdict = ("False", "SyncFailed", str(error))
         generation = int(before.get("observedGeneration") or 0)
     else:
-        expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
+        expected, plan.requeue_after = total.replicas, _RECHECK_SECONDS if total.asked else None
         granted = (before.get("disruptedPods") or {}) | _late_evictions(views.memory.get(key, {}), before, pods, now)
-        disrupted = _pending_evictions(plan, found, granted, pods, now)
+        disrupted = _pending_evictions(plan, budget, granted, pods, now)
         _save_evictions(views, key, {name: time for name, time in granted.items() if name not in disrupted}, now)
         healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in disrupted for pod in pods)
         if not pods:
             events.append(Event(regarding, "NoPods", "No matching pods found"))
         if total.unmanaged:
-            events.append(Event(regarding, "UnmanagedPods", _unmanaged_message(found), "Warning"))
+            events.append(Event(regarding, "UnmanagedPods", _unmanaged_message(budget), "Warning"))
         allowed = max(0, healthy - desired) if expected > 0 else 0
-        generation = found.generation or 0
+        generation = budget.generation or 0
         gone = {name: None for name in before.get("disruptedPods") or {} if name not in disrupted}
         status = {
             "currentHealthy": healthy,
@@ -90,16 +90,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             "observedGeneration": generation,
         }
         verdict = ("True", "SufficientPods", "") if allowed else ("False", "InsufficientPods", "")
-    conditions = _conditions(before.get("conditions") or [], verdict, generation, now)
+    conditions = _updated_conditions(before.get("conditions") or [], verdict, generation, now)
     same = all((before.get(field) or type(value)()) == value for field, value in status.items())
     if same and conditions == before.get("conditions"):
         return plan
     plan.events += events
     if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
-        plan.events += _overlap_warnings(views, found, pods)
+        plan.events += _overlap_warnings(views, budget, pods)
     body = {"status": status | {"conditions": conditions}}
     # Check the revision, so that an eviction that was allowed meanwhile is not forgotten.
-    plan.writes.append(patch_status(POD_DISRUPTION_BUDGETS, found, body, revision=found.revision, missing_ok=True))
+    plan.writes.append(patch_status(POD_DISRUPTION_BUDGETS, budget, body, revision=budget.revision, missing_ok=True))
     return plan
 
 
@@ -127,60 +127,59 @@ def _late_evictions(dropped: dict[str, str], status: Object, pods: list[Pod], no
 
 def _is_recent(time: str, now: datetime) -> bool:
     since = time_or_none(time)
-    return since is not None and (now - since).total_seconds() < _DELETION_MAX
+    return since is not None and (now - since).total_seconds() < _DELETION_TIMEOUT
 
 
 def _pending_evictions(
-    plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod], now: datetime
+    plan: Plan, budget: Budget, granted: dict[str, str], pods: list[Pod], now: datetime
 ) -> dict[str, str]:
-    """Pods that may be evicted and are not deleted yet, with the time of the permission. Requeues for when one
-    expires."""
+    """Map the evicted pods that are not deleted yet to their eviction times, and requeue for the next timeout."""
     disrupted: dict[str, str] = {}
     for pod in pods:
-        since, created = time_or_none(given.get(pod.name)), time_or_none(pod.created)
+        since, created = time_or_none(granted.get(pod.name)), time_or_none(pod.created)
         if since is None or pod.deleted is not None:
             continue
         if created is not None and created > since:
-            continue  # a StatefulSet's next pod of the same name
+            continue  # A StatefulSet has already replaced the evicted pod under the same name.
         # Times have whole seconds, so this may be the evicted pod or, if it stays, its replacement.
         ambiguous = created == since
-        left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_MAX) - (now - since).total_seconds()
+        left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_TIMEOUT) - (now - since).total_seconds()
         if left < 0 and ambiguous:
             continue
         if left < 0:
-            message = f"Pod was expected by PDB {found.namespace}/{found.name} to be deleted but it wasn't"
+            message = f"Pod was expected by PDB {budget.namespace}/{budget.name} to be deleted but it wasn't"
             plan.events.append(Event(reference_to(PODS, pod), "NotDeleted", message, "Warning"))
             continue
-        disrupted[pod.name] = given[pod.name]
-        plan.requeue_after = min(left + 0.01, plan.requeue_after or _DELETION_MAX + 1)
+        disrupted[pod.name] = granted[pod.name]
+        plan.requeue_after = min(left + 0.01, plan.requeue_after or _DELETION_TIMEOUT + 1)
     return disrupted
 
 
-def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[_scales.ExpectedPods, int]:
+def _expected_pods(views: Views, budget: Budget, pods: list[Pod]) -> tuple[_scales.ExpectedPods, int]:
     """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
     owners = ((pod.name, pod.owners) for pod in pods)
-    if found.max_unavailable is not None:
-        total = _scales.total(views, found.namespace, owners)
-        return total, max(0, total.replicas - resolve_percentage(found.max_unavailable, total.replicas))
-    if isinstance(found.min_available, str):
-        total = _scales.total(views, found.namespace, owners)
-        return total, resolve_percentage(found.min_available, total.replicas)
-    if found.min_available is not None:
-        return _scales.ExpectedPods(len(pods)), found.min_available
+    if budget.max_unavailable is not None:
+        total = _scales.total(views, budget.namespace, owners)
+        return total, max(0, total.replicas - resolve_percentage(budget.max_unavailable, total.replicas))
+    if isinstance(budget.min_available, str):
+        total = _scales.total(views, budget.namespace, owners)
+        return total, resolve_percentage(budget.min_available, total.replicas)
+    if budget.min_available is not None:
+        return _scales.ExpectedPods(len(pods)), budget.min_available
     return _scales.ExpectedPods(0), 0
 
 
-def _overlap_warnings(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
+def _overlap_warnings(views: Views, budget: Budget, pods: list[Pod]) -> list[Event]:
     """A warning for one pod that another budget selects too, because such a pod cannot be evicted. This reads every
     budget of the namespace, so it is done only when the spec or the number of pods has changed."""
     ours = {pod.uid for pod in pods}
-    others = (other for other in views[Budget].in_namespace(found.namespace) if ours and other.uid != found.uid)
+    others = (other for other in views[Budget].in_namespace(budget.namespace) if ours and other.uid != budget.uid)
     for other in others:
-        for pod in views[Pod].selected(other.selector, found.namespace):
+        for pod in views[Pod].selected(other.selector, budget.namespace):
             if pod.uid in ours:
                 message = (
                     f'Pod "{pod.namespace}"/"{pod.name}" matches multiple PodDisruptionBudgets.  '
-                    f'Chose "{found.name}" arbitrarily.'
+                    f'Chose "{budget.name}" arbitrarily.'
                 )
                 regarding = reference_to(PODS, pod)
                 return [Event(regarding, "MultiplePodDisruptionBudgets", message, "Warning")]
@@ -201,22 +200,24 @@ def _format_selector(selector: Object) -> str:
     )
 
 
-def _unmanaged_message(found: Budget) -> str:
+def _unmanaged_message(budget: Budget) -> str:
     return (
-        f"Pods selected by this PodDisruptionBudget (selector: {_format_selector(found.selector or {})}) were "
+        f"Pods selected by this PodDisruptionBudget (selector: {_format_selector(budget.selector or {})}) were "
         "found to be unmanaged. As a result, the status of the PDB cannot be calculated correctly, which "
         'may result in undefined behavior. To account for these pods please set ".spec.minAvailable" '
         "field of the PDB to an integer value."
     )
 
 
-def _conditions(before: list[Object], verdict: tuple[str, str, str], generation: int, now: datetime) -> list[Object]:
+def _updated_conditions(
+    before: list[Object], verdict: tuple[str, str, str], generation: int, now: datetime
+) -> list[Object]:
     """The conditions with DisruptionAllowed updated. Its time changes only with its status."""
     status, reason, message = verdict
-    current = condition(before, _ALLOWED)
+    current = condition(before, _CONDITION_TYPE)
     since = current["lastTransitionTime"] if current and current["status"] == status else format_time(now)
     new: Object = {
-        "type": _ALLOWED,
+        "type": _CONDITION_TYPE,
         "status": status,
         "observedGeneration": generation,
         "lastTransitionTime": since,

@@ -30,11 +30,11 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
-_PERIOD: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
+_POLL_SECONDS: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
-# The part of the grace period between two checks. If a node's clock is set back, its last heartbeat is dated to the
-# previous check, and the rest of the period must suffice for another one.
+# A healthy node is checked after this fraction of the grace period. If its clock is set back, its last heartbeat is
+# dated to the previous check, so the rest of the period must suffice for another heartbeat.
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
@@ -42,7 +42,7 @@ _REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
 _UNREACHABLE: Final = "node.kubernetes.io/unreachable"
-_BY_CONDITION: Final = {
+_TAINTS_BY_CONDITION: Final = {
     "MemoryPressure": "node.kubernetes.io/memory-pressure",
     "DiskPressure": "node.kubernetes.io/disk-pressure",
     "PIDPressure": "node.kubernetes.io/pid-pressure",
@@ -52,7 +52,7 @@ _UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
 _EVICTION_TAINTS: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
 _DISK_LOW_TAINT: Final = ("knarr.dev/disk-low", "PreferNoSchedule")
 _MANAGED_TAINTS: Final = {*_EVICTION_TAINTS, _DISK_LOW_TAINT} | {
-    (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values())
+    (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_TAINTS_BY_CONDITION.values())
 }
 
 
@@ -86,7 +86,7 @@ class NodeHealth(NamedTuple):
 
     uid: str
     heartbeats: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
-    at: datetime  # when the heartbeat arrived
+    received_at: datetime  # when the heartbeat arrived
     checked: datetime  # the time of the last check
 
 
@@ -103,13 +103,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a Node."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
-    seen: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
+    health: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
     if node is None:
-        seen.pop(key, None)
+        health.pop(key, None)
         return plan
     state = condition_status(node.conditions, "Ready")
-    left = _grace_left(views, node, seen, key, now)
-    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
+    left = _remaining_grace(views, node, health, key, now)
+    plan.requeue_after = _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
         plan.writes.append(_mark_unknown(node, now))
@@ -124,7 +124,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if patch:
         plan.writes.append(patch_object(NODES, node, patch, revision=node.revision, missing_ok=True))
     if unhealthy:
-        plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN if wait else _PERIOD)
+        plan.requeue_after = min(plan.requeue_after, _POLL_SECONDS, wait + _MARGIN if wait else _POLL_SECONDS)
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
         plan.writes += _mark_pods_not_ready(views, node, now)
     return plan
@@ -150,16 +150,16 @@ def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
         states = (
-            (_zone(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
+            (_zone_key(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
         )
         zones.refresh(states, rates_from_settings(views.settings), now)
     if zones.stopped:
         return float("inf")
     is_evicting = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
-    return 0.0 if is_evicting else zones.wait(_zone(node), now)
+    return 0.0 if is_evicting else zones.wait(_zone_key(node), now)
 
 
-def _zone(node: ZoneLabels) -> str:
+def _zone_key(node: ZoneLabels) -> str:
     region = node.region if node.beta_region is None else node.beta_region
     zone = node.zone if node.beta_zone is None else node.beta_zone
     return f"{region or ''}/{zone or ''}"
@@ -169,22 +169,22 @@ def _grace_seconds(views: Views) -> float:
     return float(views.settings.get("node_grace_seconds", _GRACE))
 
 
-def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str, now: datetime) -> float:
+def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
     """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
     unless it has neither a status nor a Lease."""
     lease = views[Lease].get("kube-node-lease", node.name)
     ready = condition(node.conditions, "Ready") or {}
-    before = seen[key] if key in seen and seen[key].uid == node.uid else None
+    before = health[key] if key in health and health[key].uid == node.uid else None
     # A deleted Lease does not count as a heartbeat.
     renewed = lease.renewed if lease else before.heartbeats[0] if before else None
     heartbeats = (renewed, ready.get("lastHeartbeatTime"))
     if before is None:
-        at = now if ready or lease else time_or_none(node.created) or now
+        received_at = now if ready or lease else time_or_none(node.created) or now
     else:
-        at = before.at if before.heartbeats == heartbeats else _heartbeat_time(before, renewed, now)
-    seen[key] = NodeHealth(node.uid, heartbeats, at, now)
+        received_at = before.received_at if before.heartbeats == heartbeats else _heartbeat_time(before, renewed, now)
+    health[key] = NodeHealth(node.uid, heartbeats, received_at, now)
     grace = _grace_seconds(views) if ready else _STARTUP_GRACE
-    return grace - (now - at).total_seconds()
+    return grace - (now - received_at).total_seconds()
 
 
 def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
@@ -193,7 +193,7 @@ def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> d
     times = time_or_none(before.heartbeats[0]), time_or_none(renewed)
     if times[0] is None or times[1] is None or times[0] == times[1]:
         return now
-    return min(now, max(before.checked, before.at + (times[1] - times[0])))
+    return min(now, max(before.checked, before.received_at + (times[1] - times[0])))
 
 
 def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
@@ -235,7 +235,7 @@ def _desired_taints(node: Node, now: datetime, *, evict: bool) -> list[Object] |
     if state in ("False", "Unknown"):
         for effect in ("NoSchedule", "NoExecute") if evict else ("NoSchedule",):
             add_taint(_NOT_READY if state == "False" else _UNREACHABLE, effect)
-    for kind, key in _BY_CONDITION.items():
+    for kind, key in _TAINTS_BY_CONDITION.items():
         if condition_status(node.conditions, kind) == "True":
             add_taint(key, "NoSchedule")
     if (condition(node.conditions, "DiskPressure") or {}).get("reason") == "NamespaceBeyondShare":

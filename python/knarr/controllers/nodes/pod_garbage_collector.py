@@ -23,7 +23,7 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
 _PERIOD: Final = 20.0  # seconds between checks of all pods
-_QUARANTINE: Final = 40.0  # how many seconds a node must be gone
+_QUARANTINE_SECONDS: Final = 40.0  # how many seconds a node must be gone
 _FINISHED_MAX: Final = 12_500
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _NODE_GONE: Final = "PodGC: node no longer exists"
@@ -57,7 +57,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     # Only indexes are read, because there may be a million pods.
     nodes, pods = views[Node], views[Pod]
     gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
-    for name in _deleted_nodes(views, plan, sorted(gone), now):
+    for name in _confirm_deleted_nodes(views, plan, sorted(gone), now):
         for pod in pods.with_field(_NODE, name):
             plan.writes += _fail_and_delete(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
     for pod in (pod for time in sorted(pods.field_values(_DELETED)) for pod in pods.with_field(_DELETED, time)):
@@ -80,10 +80,10 @@ def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
     return [pod for _, pod in sorted(ranked, key=lambda pair: pair[0])[limit:]]
 
 
-def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) -> list[str]:
-    """Of the nodes that the view lacks, those that have been missing for long and that the server does not have."""
+def _confirm_deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) -> list[str]:
+    """Return the missing nodes whose quarantine is over and whose deletion the server confirms."""
     missing = {name: views.memory.get("missing", {}).get(name, now) for name in names}
-    due = [name for name, since in missing.items() if (now - since).total_seconds() >= _QUARANTINE]
+    due = [name for name, since in missing.items() if (now - since).total_seconds() >= _QUARANTINE_SECONDS]
     responses = views.ask(*(Question(NODES.path("", name)) for name in due))
     views.memory["missing"] = missing
     plan.report += [f"node {name} is gone; waiting to see whether it returns" for name in sorted(missing.keys() - due)]

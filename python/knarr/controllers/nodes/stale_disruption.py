@@ -19,9 +19,9 @@ from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import time_or_none
 
-_STALE: Final = 120.0  # seconds after which the deletion is no longer expected
+_STALE_SECONDS: Final = 120.0  # seconds after which the deletion is no longer expected
 _STATUS: Final = "status.conditions[type=DisruptionTarget].status"
-_BY_NODE: Final = "TerminationByKubelet"  # With this reason, the node stops the pod but does not delete it.
+_KUBELET_REASON: Final = "TerminationByKubelet"  # With this reason, the node stops the pod but does not delete it.
 
 
 class Pod(DisruptablePod):
@@ -33,12 +33,12 @@ class Pod(DisruptablePod):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a Pod."""
     pod = views[Pod].get(*split(key))
-    if pod is None or pod.disrupted != "True" or pod.reason == _BY_NODE:
+    if pod is None or pod.disrupted != "True" or pod.reason == _KUBELET_REASON:
         return Plan()
     if pod.deleted is not None or pod.phase in ("Succeeded", "Failed"):
         return Plan()
     since = time_or_none(pod.since)
-    if since is not None and (left := _STALE - (now - since).total_seconds()) > 0:
+    if since is not None and (left := _STALE_SECONDS - (now - since).total_seconds()) > 0:
         return Plan(requeue_after=left)
     body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}
     # Check the revision, because a pod that was deleted meanwhile must keep the condition.

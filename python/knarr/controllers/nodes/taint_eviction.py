@@ -49,7 +49,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     deadlines: dict[str, float] = {}
     for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
-        if pod.deleted is not None and _is_marked(pod):
+        if pod.deleted is not None and _has_eviction_condition(pod):
             continue
         tolerated = seconds_tolerated(pod.tolerations or [], taints)
         if tolerated is None:
@@ -66,12 +66,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _is_marked(pod: Pod) -> bool:
+def _has_eviction_condition(pod: Pod) -> bool:
     return (pod.disrupted, pod.disruption) == ("True", _REASON)
 
 
 def _evict(pod: Pod, now: datetime) -> list[Write]:
-    """Write the reason into the pod's status, then delete the pod. One that is terminating gets the reason too, because
+    """Write the reason into the pod's status, then delete the pod. A terminating pod gets the reason too, because
     a Job's podFailurePolicy may ignore the pods of a lost node."""
     target = disruption_target(pod, "True", _REASON, "Taint manager: deleting due to NoExecute taint", now)
     status = {"status": {"conditions": [target]}}
@@ -81,7 +81,7 @@ def _evict(pod: Pod, now: datetime) -> list[Write]:
     if pod.deleted is not None:
         return [mark]
     # A pod that is marked does not wait for the status writes of others, which may fail.
-    writes = [] if _is_marked(pod) else [mark]
+    writes = [] if _has_eviction_condition(pod) else [mark]
     return [*writes, delete_object(PODS, pod, group=len(writes), on_success=event)]
 
 

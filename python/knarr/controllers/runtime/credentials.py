@@ -25,14 +25,14 @@ _log = logging.getLogger(__name__)
 
 _NAMESPACE: Final = "kube-system"
 _TOKEN_SECONDS: Final = 3600
-_RETRY: Final = 5.0  # seconds
+_RETRY_SECONDS: Final = 5.0
 
 
 class Credentials:
-    """Clients by account. The process's client must be allowed to create ServiceAccounts and tokens in kube-system."""
+    """Caches a client per account. `client` must be allowed to create ServiceAccounts and tokens in kube-system."""
 
     def __init__(self, connection: Connection, client: HttpClient, *, own_accounts: bool = True) -> None:
-        self._connection = replace(connection, headers=without_impersonation(connection.headers))  # for the accounts
+        self._connection = replace(connection, headers=without_impersonation(connection.headers))
         self._client = client
         self._own_accounts = own_accounts
         self._clients: dict[str, HttpClient] = {}
@@ -46,7 +46,7 @@ class Credentials:
         known = self._clients.get(account)
         if known is not None:
             return known
-        token, seconds = await self._token(account)
+        token, seconds = await self._issue_token(account)
         known = self._clients.setdefault(
             account, HttpClient(self._connection.with_token(token), user_agent=f"knarr-controllers/{account}")
         )
@@ -59,18 +59,18 @@ class Credentials:
         for client in self._clients.values():
             await client.close()
 
-    async def _token(self, account: str) -> tuple[str, float]:
+    async def _issue_token(self, account: str) -> tuple[str, float]:
         request: Object = {
             "apiVersion": "authentication.k8s.io/v1",
             "kind": "TokenRequest",
             "spec": {"expirationSeconds": _TOKEN_SECONDS},
         }
         try:
-            answer = await self._request_token(account, request)
+            response = await self._request_token(account, request)
         except NotFound:
             await self._create_account(account)
-            answer = await self._request_token(account, request)
-        status = answer["status"]
+            response = await self._request_token(account, request)
+        status = response["status"]
         expires = parse_time(status["expirationTimestamp"])
         return status["token"], max(10.0, (expires - datetime.now(expires.tzinfo)).total_seconds())
 
@@ -95,8 +95,8 @@ class Credentials:
         while True:
             await asyncio.sleep(seconds * 0.8)
             try:
-                token, seconds = await self._token(account)
+                token, seconds = await self._issue_token(account)
                 client.set_token(token)
             except Exception as error:  # noqa: BLE001 - if this task ended, its controller would lose all access
                 _log.warning("could not renew the token", extra={"account": account, "error": str(error)})
-                seconds = _RETRY / 0.8
+                seconds = _RETRY_SECONDS / 0.8

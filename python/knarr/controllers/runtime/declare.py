@@ -214,15 +214,15 @@ class Views:
 
     def ask(self, *questions: Question) -> list[Object | ApiError]:
         """The server's response, for data that no watch provides, such as the metrics of metrics.k8s.io. If a response
-        is missing, the reconcile ends here and runs again from its beginning when the response has arrived. Therefore
-        call this before remembering anything."""
+        is missing, the reconcile ends here and runs again from its beginning when the response has arrived. So call
+        this before changing `memory`."""
         missing = tuple(question for question in questions if question not in self._answers)
         if missing:
             raise Unanswered(missing)
         return [self._answers[question] for question in questions]
 
     def answered(self, answers: Mapping[Question, Object | ApiError]) -> Views:
-        """The same views and memory, with the responses."""
+        """Return views that share these lenses and memory, and also have the server's responses."""
         views = Views(self._lenses, self.catalog, self.settings)
         views.memory, views._answers = self.memory, answers
         return views
@@ -306,7 +306,7 @@ def bind(controller: Controller, views: Mapping[Resource, View], settings: Mappi
     return Views(lenses, None, settings)
 
 
-def keys_of(every: Every, lens: Lens[Any]) -> list[str]:
+def keys_to_wake(every: Every, lens: Lens[Any]) -> list[str]:
     """The keys that `every` wakes. lens: any lens over the resource."""
     rows = lens.all() if every.with_field is None else lens.with_field(*every.with_field)
     return [f"{row.namespace}/{row.name}" for row in rows]
@@ -314,7 +314,7 @@ def keys_of(every: Every, lens: Lens[Any]) -> list[str]:
 
 def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tuple[Resource, int, Wakes]]:
     """Subscribes to the changes that a controller's watches declare. Readers of a subscription of `Every` must replace
-    any key by `keys_of`."""
+    any key by `keys_to_wake`."""
     resource_of = {watch.row: watch.resource for watch in controller.watches}
     subscribed: list[tuple[Resource, int, Wakes]] = []
     for watch in controller.watches:

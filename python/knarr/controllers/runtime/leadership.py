@@ -22,9 +22,9 @@ _log = logging.getLogger(__name__)
 
 HEADER: Final = "Knarr-Term"
 _PATH: Final = "/knarr/v1/leadership"
-_RETRY: Final = 0.2  # seconds; the server is on this machine
-# seconds until the server is asked again, because a watch may have started after it sent the revision
-_CATCH_UP: Final = 1.0
+_RETRY_SECONDS: Final = 0.2  # This is short because the server is local.
+# Poll again if the views have not caught up by then: a watch that started late has missed the revision.
+_CATCH_UP_SECONDS: Final = 1.0
 
 
 class Leadership:
@@ -60,15 +60,15 @@ class Leadership:
                 body = await self._client.request("GET", _PATH, params={"known": str(known)})
             except ApiError as error:
                 _log.info("could not find out whether the server leads", extra={"error": str(error)})
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_SECONDS)
                 continue
-            answer: dict[str, Any] = json.loads(body)
-            return answer["term"], answer["revision"]
+            response: dict[str, Any] = json.loads(body)
+            return response["term"], response["revision"]
 
 
 async def _wait_for_revision(sources: Collection[Source], revision: int) -> bool:
     """Whether all views reach a revision in time."""
-    deadline = time.monotonic() + _CATCH_UP
+    deadline = time.monotonic() + _CATCH_UP_SECONDS
     while any(source.view.revision() < revision for source in sources):
         if time.monotonic() > deadline:
             return False

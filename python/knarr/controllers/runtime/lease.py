@@ -26,7 +26,7 @@ from knarr.kits.text.timestamps import format_micro_time
 _log = logging.getLogger(__name__)
 
 _NAMESPACE: Final = "kube-system"
-_DURATION: Final = 15  # seconds
+_DURATION_SECONDS: Final = 15
 _RENEW_DEADLINE: Final = 10.0  # seconds
 _RETRY: Final = 2.0  # seconds
 
@@ -97,8 +97,8 @@ class Election:
         _log.info("became leader", extra={"lease": self._name, "identity": self._identity})
 
     async def hold(self) -> None:
-        """Renew it until it is lost, then raise LostLease. A thread does this, so that work that blocks the caller's
-        event loop does not cost the Lease."""
+        """Renew the Lease until it is lost, then raise LostLease. Renewal runs in its own thread, so that it continues
+        while the caller's event loop is blocked."""
         with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1, "knarr-lease") as thread:
             renewal = loop.create_task(self._renew())
             try:
@@ -148,7 +148,7 @@ class Election:
         return True
 
     async def _acquire_or_renew(self, now: str) -> bool:
-        ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION, "renewTime": now}
+        ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION_SECONDS, "renewTime": now}
         try:
             lease = await self._client.get(LEASES, self._name, _NAMESPACE)
         except NotFound:
@@ -166,7 +166,9 @@ class Election:
             state = (holder, spec.get("renewTime"), spec.get("leaseTransitions"))
             if self._observed[0] != state:
                 self._observed = (state, time.monotonic())
-            if holder and time.monotonic() - self._observed[1] < (spec.get("leaseDurationSeconds") or _DURATION):
+            if holder and time.monotonic() - self._observed[1] < (
+                spec.get("leaseDurationSeconds") or _DURATION_SECONDS
+            ):
                 return False
             ours |= {"acquireTime": now, "leaseTransitions": (spec.get("leaseTransitions") or 0) + 1}
         lease["spec"] = spec | ours

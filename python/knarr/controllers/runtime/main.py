@@ -85,7 +85,7 @@ def _run(work: Coroutine[Any, Any, None]) -> None:
 
 
 async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
-    """`run` inside an event loop, with `stop` instead of signals."""
+    """Run the controllers in the current event loop until `stop` is set, or by default until a signal."""
     connection = connect(config.kubeconfig)
     if config.servers:
         connection = connection.with_servers(*config.servers)
@@ -116,7 +116,7 @@ async def _watch_and_reconcile(
     for resource, (fields, indexes, labels) in union(controllers).items():
         sources[resource] = Source(client, resource, View(fields, indexes=indexes, label_index=labels))
 
-    async def act(connection: Connection) -> None:
+    async def run_controllers(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
         try:
             await _run_controllers(controllers, operators, settings, client, sources, credentials, metrics, may_act)
@@ -134,11 +134,13 @@ async def _watch_and_reconcile(
         if config.on_ready is not None:
             config.on_ready()
         if not config.beside_server:
-            await act(connection)
+            await run_controllers(connection)
         leadership = Leadership(client)
         while True:
             term = await leadership.wait_until_leading(sources.values())
-            await _run_until(leadership.wait_until_lost(term), act(connection.with_headers(**{HEADER: str(term)})))
+            await _run_until(
+                leadership.wait_until_lost(term), run_controllers(connection.with_headers(**{HEADER: str(term)}))
+            )
 
 
 async def _run_until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:
@@ -164,8 +166,8 @@ async def _run_controllers(
     metrics: Metrics,
     may_act: Callable[[], bool],
 ) -> None:
-    """Reconcile until cancelled, beginning with all existing keys. operators: the controllers that are not knarr's
-    own. They may rely on their number of workers."""
+    """Reconcile until cancelled, beginning with all existing keys. `operators` are the users' own controllers. They get
+    no spare workers, because they may rely on their declared number."""
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
     shares = Shares()
@@ -184,7 +186,7 @@ async def _run_controllers(
                 if not runner.controller.catalog:
                     group.create_task(runner.run())
             _log.info("controllers work", extra={"controllers": [controller.name for controller in controllers]})
-            if readers:  # after the start, because a stock server has some 50 more kinds to list
+            if readers:  # Start these last, because their catalog must first list some 50 more kinds.
                 catalog = _start_catalog(client, sources, readers, group)
                 await catalog.synced.wait()
                 for runner in readers:
@@ -213,6 +215,6 @@ def _start_catalog(
         client, sources, on_new, on_gone, lambda source: group.create_task(source.informer.run()), readers[0].record
     )
     for runner in readers:
-        runner.read_catalog(catalog.catalog)
+        runner.set_catalog(catalog.catalog)
     group.create_task(supervise("catalog", catalog.run))
     return catalog

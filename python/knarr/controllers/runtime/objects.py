@@ -9,7 +9,7 @@ from typing import Any, Final
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.plan import Write
 
-_SAFE: Final = "bcdfghjklmnpqrstvwxz2456789"  # no vowels or similar digits, to avoid accidental words
+_SAFE_ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"  # no vowels or similar digits, to avoid accidental words
 
 
 def split(key: str) -> tuple[str, str]:
@@ -49,12 +49,12 @@ def fnv32a(data: bytes) -> int:
 
 
 def safe_encode_hash(number: int) -> str:
-    """A hash as a part of a name, in the format of Kubernetes' template hashes."""
-    return "".join(_SAFE[ord(digit) % len(_SAFE)] for digit in str(number))
+    """Encode a hash for use in a name, in the format of Kubernetes' template hashes."""
+    return "".join(_SAFE_ALPHABET[ord(digit) % len(_SAFE_ALPHABET)] for digit in str(number))
 
 
 def stable_hash(value: Any, salt: str = "") -> str:
-    """A short part of a name that depends only on the value."""
+    """Hash a JSON value to a short name suffix. The order of keys does not matter."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":")) + salt
     return safe_encode_hash(fnv32a(text.encode()))
 

@@ -20,7 +20,7 @@ from typing import Final
 
 from knarr.controllers.runtime.metrics import QueueMetrics
 
-_RETRY_FIRST: Final = 0.005  # seconds
+_RETRY_MIN: Final = 0.005  # seconds
 _RETRY_MAX: Final = 60.0  # seconds
 
 
@@ -36,7 +36,7 @@ class WorkQueue:
     ) -> None:
         self._metrics = metrics or QueueMetrics()
         self._namespace_of = namespace_of
-        self._busy = busy
+        self._soft_limit = busy
         self._ready: OrderedDict[str, deque[str]] = OrderedDict()  # by namespace, in the order of their turns
         self._ready_count = 0
         self._dirty: dict[str, float] = {}  # queued key -> when it was added
@@ -110,7 +110,7 @@ class WorkQueue:
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
         self._metrics.retries += 1
-        seconds: float = min(_RETRY_FIRST * 2 ** min(failures, 30), _RETRY_MAX)
+        seconds: float = min(_RETRY_MIN * 2 ** min(failures, 30), _RETRY_MAX)
         self.add_after(key, seconds)
         return seconds
 
@@ -134,7 +134,7 @@ class WorkQueue:
 
     def _next_namespace(self) -> str | None:
         for namespace in self._ready:  # skips at most one namespace per worker
-            if len(self._active) < self._busy or namespace not in self._active_counts:
+            if len(self._active) < self._soft_limit or namespace not in self._active_counts:
                 return namespace
         return None
 

@@ -28,7 +28,7 @@ from knarr.controllers.runtime.declare import (
     Question,
     Unanswered,
     Views,
-    keys_of,
+    keys_to_wake,
 )
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -42,20 +42,20 @@ from knarr.kits.tasks import supervise
 
 _log = logging.getLogger(__name__)
 
-_EXPECT_MAX: Final = 300.0  # seconds a key waits for its own writes, as client-go controllers' ExpectationsTimeout
-_STATUS_INTERVAL: Final = 0.1  # seconds between two writes of one key's status; what is left out is planned again
-_TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old ones are dropped
+_EXPECTATION_TIMEOUT: Final = 300.0  # Seconds that a key waits to observe its own writes, as in Kubernetes.
+_STATUS_INTERVAL: Final = 0.1  # The minimum seconds between two status writes for one key.
+_PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at this size.
 # After a reconcile that only wrote a status, the key is delayed by this multiple of the reconcile's duration. This
 # keeps an owner's reconciles few while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
 _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
-_QUESTIONS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
+_REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
 _TIME_SLICE: Final = 0.005  # seconds after which a worker lets the other tasks run
-_REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
-_REQUEUE_MIN: Final = 1.0  # seconds before the requeue_after of a plan that has failed takes effect
-_PERSISTENT: Final = 0.5  # once the back-off reaches this many seconds, a rejection is not just a race
+_REJECTION_CODES: Final = (400, 413, 422)  # the codes for a write whose content is at fault
+_REQUEUE_MIN: Final = 1.0  # The minimum `requeue_after` of a failed plan, in seconds.
+_PERSISTENT_BACKOFF: Final = 0.5  # once the back-off reaches this many seconds, a rejection is not just a race
 
 
 class Runner:
@@ -63,7 +63,7 @@ class Runner:
 
     client: returns a client with this controller's own user. It is called at the first write.
     may_act: whether the process still holds its Lease.
-    shares: for knarr's own controllers. It adds spare workers, so that a namespace that pauses holds up no other.
+    shares: limits each namespace's CPU time and writes. Spare workers then serve the others while one is paused.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class Runner:
         self._recorder: Recorder | None = None
         self._metrics = metrics.of(controller.name)
         self._expected: dict[str, list[tuple[Source, int, str, float]]] = {}
-        self._expected_max = _TIMES_MAX
+        self._expected_max = _PRUNE_THRESHOLD
         self._tasks: set[asyncio.Task[None]] = set()
         self._subscriptions: list[tuple[Source, int]] = []
         self._ownership = Ownership()
@@ -107,7 +107,7 @@ class Runner:
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
-            source.read(subscription, lambda keys: self._enqueue_keys(keys_of(wakes, lens)))
+            source.read(subscription, lambda keys: self._enqueue_keys(keys_to_wake(wakes, lens)))
         else:
             source.read(subscription, self._enqueue_keys)
 
@@ -138,7 +138,7 @@ class Runner:
         for resource in list(self._ownership_ids):
             self.unfollow_ownership(resource)
 
-    def read_catalog(self, catalog: Catalog) -> None:
+    def set_catalog(self, catalog: Catalog) -> None:
         self._views.catalog = catalog
 
     def _namespace_of(self, key: str) -> str:
@@ -204,10 +204,10 @@ class Runner:
                 self.queue.done(key)
 
     async def _report_failure(self, key: str, message: str) -> None:
-        if (regarding := self._object_of(key)) is not None:
+        if (regarding := self._reference_for_key(key)) is not None:
             await self.record(Event(regarding, "ReconcileFailed", message, "Warning"))
 
-    def _object_of(self, key: str) -> Object | None:
+    def _reference_for_key(self, key: str) -> Object | None:
         """A reference to the object that a key stands for; None if it is gone, or the key names no object."""
         if self.controller.ownership:
             rows = [(resource, lens.of_uid(key)) for resource, lens in self._views.catalog.entries.items()]
@@ -228,8 +228,7 @@ class Runner:
         self._record_event(event, {})
 
     def _defer_until_observed(self, key: str) -> bool:
-        """Whether the view has not received the writes of this key's last plan. If so, the source wakes the key
-        later."""
+        """Postpone the key if the views lack the writes of its last plan. Returns whether it was postponed."""
         expected = [entry for entry in self._expected.pop(key, ()) if not _is_observed(*entry)]
         if not expected:
             return False
@@ -262,24 +261,24 @@ class Runner:
         if all(write.subresource == "status" for write in plan.writes):
             delay = min(max((time.perf_counter() - started) * _DEBOUNCE_FACTOR, _DEBOUNCE_MIN), _DEBOUNCE_MAX)
             now = asyncio.get_running_loop().time()
-            self._debounced_until = _drop_old_times(self._debounced_until, now)
+            self._debounced_until = _prune_timestamps(self._debounced_until, now)
             self._debounced_until[key] = now + delay
-        early = self._drop_early_status(key, plan)
+        status_delay = self._throttle_status_writes(key, plan)
         failure = await self._execute(key, plan) if plan.writes or plan.events else None
         if failure is None:
             self.queue.forget(key)
-            if early is not None:
-                self.queue.add_after(key, early)
+            if status_delay is not None:
+                self.queue.add_after(key, status_delay)
             if plan.requeue_after is not None:
                 self.queue.add_after(key, plan.requeue_after)
             return
         self._metrics.errors += 1
         if not isinstance(failure, Conflict):
             _log.warning("write failed", extra={"controller": self.controller.name, "key": key, "error": str(failure)})
-        persistent = self.queue.retry(key) >= _PERSISTENT
+        persistent = self.queue.retry(key) >= _PERSISTENT_BACKOFF
         if plan.requeue_after is not None:  # a deadline does not wait for the back-off, which grows to a minute
             self.queue.add_after(key, max(plan.requeue_after, _REQUEUE_MIN))
-        if persistent and failure.code in _REJECTED and not any(write.on_failure for write in plan.writes):
+        if persistent and failure.code in _REJECTION_CODES and not any(write.on_failure for write in plan.writes):
             await self._report_failure(key, failure.message)
 
     async def _wait_for_share(self, key: str) -> None:
@@ -329,11 +328,11 @@ class Runner:
                 return error
 
         responses: list[Object | ApiError] = []
-        for start in range(0, len(questions), _QUESTIONS_MAX):
-            responses += await asyncio.gather(*map(ask, questions[start : start + _QUESTIONS_MAX]))
+        for start in range(0, len(questions), _REQUESTS_MAX):
+            responses += await asyncio.gather(*map(ask, questions[start : start + _REQUESTS_MAX]))
         return responses
 
-    def _drop_early_status(self, key: str, plan: Plan) -> float | None:
+    def _throttle_status_writes(self, key: str, plan: Plan) -> float | None:
         """Remove status writes from a plan if they follow the last ones too soon. Returns the seconds until the key
         must be reconciled again; the new plan then contains the current status. If other writes follow a status, they
         depend on it, so such a plan is not changed."""
@@ -344,7 +343,7 @@ class Runner:
         others = max((write.group for write in plan.writes if write.subresource != "status"), default=0)
         relied_on = any(write.subresource == "status" and write.group < others for write in plan.writes)
         if wait <= 0 or relied_on:
-            self._status_written_at = _drop_old_times(self._status_written_at, now - _STATUS_INTERVAL)
+            self._status_written_at = _prune_timestamps(self._status_written_at, now - _STATUS_INTERVAL)
             self._status_written_at[key] = now
             return None
         plan.writes = [write for write in plan.writes if write.subresource != "status"]
@@ -393,13 +392,13 @@ class Runner:
     def _expect_write(self, key: str, source: Source, revision: int, uid: str) -> None:
         """Do not reconcile the key again before the view has reached this revision, or knows that this uid is being
         deleted."""
-        entry = (source, revision, uid, time.monotonic() + _EXPECT_MAX)
+        entry = (source, revision, uid, time.monotonic() + _EXPECTATION_TIMEOUT)
         if not _is_observed(*entry):
             self._expected.setdefault(key, []).append(entry)
         if len(self._expected) > self._expected_max:  # prune: keys of deleted objects are never reconciled again
             pending = self._expected.items()
             self._expected = {key: each for key, each in pending if not all(_is_observed(*one) for one in each)}
-            self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))
+            self._expected_max = max(_PRUNE_THRESHOLD, 2 * len(self._expected))
 
     def _record_event(self, event: Event, placeholders: dict[str, str]) -> None:
         if self._recorder is None:
@@ -425,9 +424,9 @@ async def _await_plan(result: object) -> Plan:
     return plan
 
 
-def _drop_old_times(times: dict[str, float], after: float) -> dict[str, float]:
+def _prune_timestamps(times: dict[str, float], after: float) -> dict[str, float]:
     """Drop the times up to `after`, once there are many."""
-    return times if len(times) < _TIMES_MAX else {key: at for key, at in times.items() if at > after}
+    return times if len(times) < _PRUNE_THRESHOLD else {key: at for key, at in times.items() if at > after}
 
 
 def _is_observed(source: Source, revision: int, uid: str, deadline: float) -> bool:

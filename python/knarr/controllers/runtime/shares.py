@@ -20,7 +20,7 @@ FREE_SECONDS: Final = 0.005
 _CONTENDED_SECONDS: Final = 10.0  # how long after another namespace's reconcile the shares apply
 CONTENDED_WRITES: Final = 16
 """The concurrent writes of a namespace's large plans while other namespaces have work."""
-_UNCONTENDED_WRITES: Final = 128  # after this many, a plan checks again whether its namespace is alone
+_UNCONTENDED_WRITES: Final = 128  # The batch size while no other namespace has work.
 
 
 def has_namespace_keys(controller: Controller) -> bool:
@@ -40,7 +40,7 @@ class _Pause:
 
 
 class Shares:
-    """After a long reconcile, its namespace pauses for as long again, in all controllers.
+    """After a long reconcile, pauses its namespace in all controllers for the same duration.
 
     Taking turns is not enough. A reconcile blocks the event loop, and a rollout needs dozens of iterations of that
     loop, each of which would wait for another long reconcile. Cluster-scoped keys never pause, nor does a namespace

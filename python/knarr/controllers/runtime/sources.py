@@ -26,8 +26,8 @@ _log = logging.getLogger(__name__)
 
 _METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
-_NOT_FOLLOWED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
-_FOLLOWED_VERBS: Final = frozenset({"list", "watch", "delete"})
+_UNWATCHED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
+_REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _LARGE_OBJECTS_PAGE: Final = 50  # each has up to 1 MiB, and a page must fit into a small master's memory
 _RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
@@ -106,7 +106,7 @@ class CatalogSources:
 
     async def run(self) -> None:
         with contextlib.ExitStack() as subscriptions:
-            # A custom kind or an aggregated API is served when a condition says so.
+            # Repeat discovery whenever the conditions of a CRD or an APIService change.
             for resource, fields in (
                 (CUSTOM_RESOURCE_DEFINITIONS, ["status.conditions"]),
                 (API_SERVICES, paths_of(ApiService)),
@@ -120,7 +120,7 @@ class CatalogSources:
     async def _discover(self) -> None:
         while True:
             self._changed.clear()
-            api_services = self._api_services()
+            api_services = self._remote_api_service_uids()
             try:
                 served, failures = await discover(self._client)
             except ApiError as error:
@@ -132,7 +132,7 @@ class CatalogSources:
             resources = {each.resource: frozenset(each.verbs) for each in served if each.preferred}
             # The objects of an aggregated API that is down still exist, so their views stay.
             stale = {failure.partition(":")[0] for failure in failures}
-            kept = {resource: _FOLLOWED_VERBS for resource in self.catalog.entries if resource.api_version in stale}
+            kept = {resource: _REQUIRED_VERBS for resource in self.catalog.entries if resource.api_version in stale}
             unlisted = await self._update_catalog(list((resources | kept).items()))
             self.catalog.api_services = api_services
             self.catalog.singly_deleted = frozenset(
@@ -149,7 +149,7 @@ class CatalogSources:
                 async with asyncio.timeout(_RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD):
                     await self._changed.wait()
 
-    def _api_services(self) -> frozenset[str]:
+    def _remote_api_service_uids(self) -> frozenset[str]:
         source = self._shared.get(API_SERVICES)
         rows = source.view.lens(ApiService, paths_of(ApiService)).all() if source else ()
         return frozenset(row.uid for row in rows if row.service)
@@ -167,7 +167,7 @@ class CatalogSources:
         unseen: list[Resource] = []
         added: list[Source] = []
         for resource, verbs in resources:
-            if resource.group_resource in _NOT_FOLLOWED or not {"list", "watch"} <= verbs:
+            if resource.group_resource in _UNWATCHED or not {"list", "watch"} <= verbs:
                 if "deletecollection" in verbs:
                     unseen.append(resource)
                 continue
@@ -183,7 +183,7 @@ class CatalogSources:
             entries[resource] = source.meta
         for resource in [resource for resource in self._own if resource not in entries]:
             self._own.pop(resource)[1].cancel()
-        # Before every list has ended, no object counts as missing, and no key is reported.
+        # Wait for all new lists first, so that no owner is mistaken for missing.
         await asyncio.gather(*(source.informer.attempted.wait() for source in added))
         unlisted = {
             source.resource: f"{source.resource.group_resource} cannot be listed: {source.informer.last_error}"

@@ -15,8 +15,8 @@ _JSON = "application/json"
 def write_to_step(write: Write) -> Step:
     """Convert one write to a request, with its preconditions in the place that the verb requires."""
     resource, namespace, name = write.resource, write.namespace, write.name
-    done = "missing" if write.missing_ok else "exists" if write.exists_ok else ""
-    body, content_type, absent = write.body, _JSON, ""
+    tolerated_error = "missing" if write.missing_ok else "exists" if write.exists_ok else ""
+    body, content_type, absent_uid = write.body, _JSON, ""
     match write.verb:
         case "create":
             method, path = "POST", resource.path(namespace, name if write.subresource else "", write.subresource)
@@ -30,10 +30,10 @@ def write_to_step(write: Write) -> Step:
             checks = Preconditions(write.uid, str(write.revision) if write.revision else "")
             body = delete_options(write.grace_period, write.propagation, checks)
         case "absent":
-            method, path, body, absent = "GET", resource.path(namespace, name), None, write.uid
+            method, path, body, absent_uid = "GET", resource.path(namespace, name), None, write.uid
         case "deletecollection":
             method, path, body = "DELETE", resource.path(namespace), None
-    return write.group, method, path, body, content_type, done, absent
+    return write.group, method, path, body, content_type, tolerated_error, absent_uid
 
 
 def _with_preconditions(write: Write) -> Any:

@@ -61,8 +61,8 @@ class Pod(ObjectRow):
 
     def address(self, family: str) -> str:
         """The pod's first address of a family, "" if it has none."""
-        colon = family == "IPv6"
-        return next((ip["ip"] for ip in self.ips or [] if ip.get("ip") and (":" in ip["ip"]) == colon), "")
+        is_ipv6 = family == "IPv6"
+        return next((ip["ip"] for ip in self.ips or [] if ip.get("ip") and (":" in ip["ip"]) == is_ipv6), "")
 
 
 POD_FIELDS = (
@@ -105,21 +105,21 @@ class PortEncoder:
                 if (name := (port.get("name", ""), port.get("protocol", "TCP"))) in self._targets:
                     numbers.setdefault(name, int(port["containerPort"]))
         if (key := frozenset(numbers.items())) not in self._texts:
-            self._texts[key] = json.dumps(_ports(self._service, numbers))
+            self._texts[key] = json.dumps(_resolve_ports(self._service, numbers))
         return self._texts[key]
 
 
-def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object]:
+def _resolve_ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object]:
     """The endpoint ports of a pod. `numbers` maps name and protocol to its port numbers."""
     ports = []
-    for given in service.ports or []:
-        target = given.get("targetPort") or given.get("port") or 0
-        number = target if isinstance(target, int) else numbers.get((target, given.get("protocol", "TCP")))
+    for declared in service.ports or []:
+        target = declared.get("targetPort") or declared.get("port") or 0
+        number = target if isinstance(target, int) else numbers.get((target, declared.get("protocol", "TCP")))
         if number is None:
             continue
-        port: Object = {"name": given.get("name", ""), "protocol": given.get("protocol", "TCP"), "port": number}
-        if given.get("appProtocol"):
-            port["appProtocol"] = given["appProtocol"]
+        port: Object = {"name": declared.get("name", ""), "protocol": declared.get("protocol", "TCP"), "port": number}
+        if declared.get("appProtocol"):
+            port["appProtocol"] = declared["appProtocol"]
         ports.append(port)
     return ports
 

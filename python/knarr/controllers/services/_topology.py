@@ -50,8 +50,8 @@ def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, floa
     if len(own_zones) < len(shares):
         raise NoHints(f"Insufficient number of endpoints {counts}")
     desired = {zone: share * len(own_zones) for zone, share in shares.items()}
-    least = {zone: math.ceil(count * (1 / (1 + _OVERLOAD_MAX))) for zone, count in desired.items()}
-    if sum(least.values()) > len(own_zones):
+    minimum = {zone: math.ceil(count * (1 / (1 + _OVERLOAD_MAX))) for zone, count in desired.items()}
+    if sum(minimum.values()) > len(own_zones):
         why = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
         raise NoHints(f"{why} {counts}")
     zones = [zone for zone in own_zones if zone]
@@ -60,12 +60,12 @@ def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, floa
     positions: dict[str, list[int]] = {zone: [] for zone in shares}
     for position, zone in enumerate(zones):
         positions.setdefault(zone, []).append(position)
-    surplus = {zone: len(positions[zone]) - max(desired[zone], least[zone]) for zone in shares}
+    surplus = {zone: len(positions[zone]) - max(desired[zone], minimum[zone]) for zone in shares}
     while True:
-        giver, taker = max(surplus, key=surplus.__getitem__), min(surplus, key=surplus.__getitem__)
-        amounts = surplus[giver], -surplus[taker]
+        donor, recipient = max(surplus, key=surplus.__getitem__), min(surplus, key=surplus.__getitem__)
+        amounts = surplus[donor], -surplus[recipient]
         if max(amounts) < 1 or min(amounts) < 0.5:
             return zones
-        zones[positions[giver].pop()] = taker
-        surplus[giver] -= 1
-        surplus[taker] += 1
+        zones[positions[donor].pop()] = recipient
+        surplus[donor] -= 1
+        surplus[recipient] += 1

@@ -41,7 +41,7 @@ from knarr.controllers.services._topology import Node, NoHints, assign_zone_hint
 MANAGER: Final = "endpointslice-controller.k8s.io"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ENDPOINTS_MAX: Final = 100
-_ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
+_ZONES_SECONDS: Final = 30.0  # Topology-aware Services poll this often, because Node changes do not wake them.
 _BATCHING_NODES_MIN: Final = 1000
 _NODES_PER_SECOND: Final = 3000  # each Service's batching delay is 1 s per this many nodes
 
@@ -89,10 +89,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         by_ports.setdefault((row.family, ports_key(row.ports)), []).append(row)
     for (family, ports_text), endpoints in sorted(wanted.items(), key=lambda item: (item[0][0] != "IPv4", item[0])):
         ports = json.loads(ports_text)
-        fitting = by_ports.get((family, ports_key(ports)), [])
-        taken.update(row.uid for row in fitting)
+        matching = by_ports.get((family, ports_key(ports)), [])
+        taken.update(row.uid for row in matching)
         template = with_kind(ENDPOINT_SLICES, metadata=metadata, addressType=family, ports=ports)
-        _sync_slices(plan, service, template, endpoints, fitting)
+        _sync_slices(plan, service, template, endpoints, matching)
     plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices if row.uid not in taken]
     nodes = len(views[Node])
     if plan.writes and nodes >= _BATCHING_NODES_MIN:
@@ -113,14 +113,14 @@ def _desired_endpoints(views: Views, service: Service, pods: list[Pod]) -> dict[
         for family in families:
             address = pod.address(family)
             if address:
-                wanted.setdefault((family, ports), {})[pod.uid] = _endpoint(views, service, pod, address)
+                wanted.setdefault((family, ports), {})[pod.uid] = _build_endpoint(views, service, pod, address)
     for family in families:
         if not any(found == family for found, _ in wanted):
             wanted[(family, "[]")] = {}
     return wanted
 
 
-def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
+def _build_endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
     serving = pod.is_ready
     terminating = pod.deleted is not None
     endpoint: Object = {
@@ -139,12 +139,12 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
             endpoint["zone"] = node.zone
     if dns_hostname(pod, service):
         endpoint["hostname"] = dns_hostname(pod, service)
-    if hints := _hints(service, endpoint):
+    if hints := _distribution_hints(service, endpoint):
         endpoint["hints"] = hints
     return endpoint
 
 
-def _hints(service: Service, endpoint: Object) -> Object:
+def _distribution_hints(service: Service, endpoint: Object) -> Object:
     """The hints of a ready endpoint, according to the Service's trafficDistribution."""
     if service.topology_aware or service.distribution not in _DISTRIBUTIONS or not endpoint["conditions"]["ready"]:
         return {}
@@ -200,9 +200,9 @@ def _sync_slices(
             new = new[room:]
             changed.add(row.uid)
     empty = [row for row in slices if not after[row.uid]]
-    spare = len(empty) == len(slices) and not new  # a Service without endpoints keeps one empty slice
+    needs_placeholder = len(empty) == len(slices) and not new  # a Service without endpoints keeps one empty slice
     for row in slices:
-        if not after[row.uid] and not (spare and row is empty[0]):
+        if not after[row.uid] and not (needs_placeholder and row is empty[0]):
             plan.writes.append(delete_object(ENDPOINT_SLICES, row))
         elif row.uid in changed:
             body = _slice_body(template, after[row.uid], name=row.name, uid=row.uid, resourceVersion=str(row.revision))

@@ -60,20 +60,20 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of the Endpoints, and of the Service."""
     plan = Plan()
     namespace, name = split(key)
-    found = views[Endpoints].get(namespace, name)
+    source = views[Endpoints].get(namespace, name)
     service = views[Service].get(namespace, name)
     selector = {"matchLabels": {SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MANAGER}}
-    left = [row for row in views[Slice].selected(selector, namespace) if row.deleted is None]
-    if found is None or not _should_mirror(found) or service is None or service.selector:
-        plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in left]
+    slices = [row for row in views[Slice].selected(selector, namespace) if row.deleted is None]
+    if source is None or not _should_mirror(source) or service is None or service.selector:
+        plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices]
         return plan
-    if found.deleted is not None:
+    if source.deleted is not None:
         return plan
-    groups, skipped = _desired_slices(found.subsets or [])
+    groups, skipped = _desired_slices(source.subsets or [])
     new: list[_DesiredSlice] = []
-    by_ports = {(row.family, ports_key(row.ports)): row for row in reversed(left)}
+    by_ports = {(row.family, ports_key(row.ports)): row for row in reversed(slices)}
     unused: dict[str | None, dict[str, Slice]] = {}
-    for each in reversed(left):
+    for each in reversed(slices):
         unused.setdefault(each.family, {})[each.name] = each
     for group in groups:
         row = by_ports.pop((group.family, ports_key(group.ports)), None)
@@ -81,29 +81,29 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             new.append(group)
             continue
         del unused[row.family][row.name]
-        if not _is_up_to_date(row, found, group):
-            plan.writes.append(_update_slice(row, found, group))
+        if not _is_up_to_date(row, source, group):
+            plan.writes.append(_update_slice(row, source, group))
     for group in new:
         # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. Its address family cannot
         # change.
         if spare := unused.get(group.family):
-            plan.writes.append(_update_slice(spare.popitem()[1], found, group))
+            plan.writes.append(_update_slice(spare.popitem()[1], source, group))
             continue
-        body = _slice_body(found, group)
+        body = _slice_body(source, group)
         body["metadata"]["generateName"] = f"{name}-"
         plan.writes.append(Write("create", ENDPOINT_SLICES, namespace, body=body))
     plan.writes += [delete_object(ENDPOINT_SLICES, row) for rows in unused.values() for row in reversed(rows.values())]
     if skipped and plan.writes:
         text = f"A max of {_ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
-        regarding = reference(ENDPOINTS, namespace, name, found.uid)
+        regarding = reference(ENDPOINTS, namespace, name, source.uid)
         plan.events.append(
             Event(regarding, "TooManyAddressesToMirror", f"{text} {skipped} addresses were skipped", "Warning")
         )
     return plan
 
 
-def _should_mirror(found: Endpoints) -> bool:
-    return (found.labels or {}).get(_SKIP) != "true" and _LEADER not in (found.annotations or {})
+def _should_mirror(source: Endpoints) -> bool:
+    return (source.labels or {}).get(_SKIP) != "true" and _LEADER not in (source.annotations or {})
 
 
 def _desired_slices(subsets: Iterable[Object]) -> tuple[list[_DesiredSlice], int]:
@@ -122,54 +122,54 @@ def _desired_slices(subsets: Iterable[Object]) -> tuple[list[_DesiredSlice], int
                 if len(group.endpoints) >= _ADDRESSES_MAX and str(ip) not in group.endpoints:
                     skipped += 1
                     continue
-                group.endpoints.setdefault(str(ip), _endpoint(str(ip), address, ready))
+                group.endpoints.setdefault(str(ip), _build_endpoint(str(ip), address, ready))
     return [groups[key] for key in sorted(groups)], skipped
 
 
 def _slice_port(port: Object) -> Object:
-    made: Object = {
+    converted: Object = {
         "name": port.get("name") or "",
         "port": port["port"],
         "protocol": port.get("protocol") or "TCP",
     }
     if port.get("appProtocol"):
-        made["appProtocol"] = port["appProtocol"]
-    return made
+        converted["appProtocol"] = port["appProtocol"]
+    return converted
 
 
-def _endpoint(ip: str, address: Object, ready: bool) -> Object:
+def _build_endpoint(ip: str, address: Object, ready: bool) -> Object:
     kept = {key: address[key] for key in ("hostname", "nodeName", "targetRef") if address.get(key)}
     return {"addresses": [ip], "conditions": {"ready": ready}, **kept}
 
 
-def _labels(found: Endpoints) -> dict[str, str]:
-    return {**(found.labels or {}), SERVICE_NAME_LABEL: found.name, MANAGED_BY_LABEL: MANAGER}
+def _slice_labels(source: Endpoints) -> dict[str, str]:
+    return {**(source.labels or {}), SERVICE_NAME_LABEL: source.name, MANAGED_BY_LABEL: MANAGER}
 
 
-def _annotations(found: Endpoints) -> dict[str, str]:
-    return {key: value for key, value in (found.annotations or {}).items() if key not in _NOT_COPIED}
+def _slice_annotations(source: Endpoints) -> dict[str, str]:
+    return {key: value for key, value in (source.annotations or {}).items() if key not in _NOT_COPIED}
 
 
-def _is_up_to_date(row: Slice, found: Endpoints, group: _DesiredSlice) -> bool:
+def _is_up_to_date(row: Slice, source: Endpoints, group: _DesiredSlice) -> bool:
     """Whether the slice is up to date; the order of endpoints does not matter."""
 
     def canonical(endpoints: Iterable[Object]) -> list[str]:
         return sorted(json.dumps(endpoint, sort_keys=True) for endpoint in endpoints)
 
     return (
-        (row.labels or {}) == _labels(found)
-        and (row.annotations or {}) == _annotations(found)
-        and any(owner.get("uid") == found.uid for owner in row.owners or [])
+        (row.labels or {}) == _slice_labels(source)
+        and (row.annotations or {}) == _slice_annotations(source)
+        and any(owner.get("uid") == source.uid for owner in row.owners or [])
         and canonical(row.endpoints or []) == canonical(group.endpoints.values())
     )
 
 
-def _slice_body(found: Endpoints, group: _DesiredSlice) -> Object:
+def _slice_body(source: Endpoints, group: _DesiredSlice) -> Object:
     metadata: Object = {
-        "labels": _labels(found),
-        "ownerReferences": [controller_reference(ENDPOINTS, found.name, found.uid)],
+        "labels": _slice_labels(source),
+        "ownerReferences": [controller_reference(ENDPOINTS, source.name, source.uid)],
     }
-    if annotations := _annotations(found):
+    if annotations := _slice_annotations(source):
         metadata["annotations"] = annotations
     return with_kind(
         ENDPOINT_SLICES,
@@ -180,8 +180,8 @@ def _slice_body(found: Endpoints, group: _DesiredSlice) -> Object:
     )
 
 
-def _update_slice(row: Slice, found: Endpoints, group: _DesiredSlice) -> Write:
-    body = _slice_body(found, group)
+def _update_slice(row: Slice, source: Endpoints, group: _DesiredSlice) -> Write:
+    body = _slice_body(source, group)
     body["metadata"] |= {"name": row.name, "uid": row.uid, "resourceVersion": str(row.revision)}
     return Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
 

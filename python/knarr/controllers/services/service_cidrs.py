@@ -19,7 +19,7 @@ from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 FINALIZER: Final = "networking.k8s.io/service-cidr-finalizer"
-_GRACE_SECONDS: Final = 10.0  # a Service may just be getting an address from a deleted range
+_GRACE_SECONDS: Final = 10.0  # Allocations in progress get this long to finish before a range is removed.
 _READY: Final = "Kubernetes Service CIDR is ready"
 _IN_USE_MESSAGE: Final = (
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR"
@@ -43,7 +43,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if FINALIZER not in (found.finalizers or ()):
             plan.writes.append(_set_finalizers(found, [FINALIZER], patch_type="strategic"))
         _set_ready_condition(plan, found, "True", "", _READY, now)
-    elif _is_needed(views, found):
+    elif _has_dependent_addresses(views, found):
         _set_ready_condition(plan, found, "False", "Terminating", _IN_USE_MESSAGE, now)
     elif FINALIZER in (found.finalizers or ()):
         since = time_or_none(found.deleted) or now
@@ -73,7 +73,7 @@ def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, mes
     plan.writes.append(patch_status(SERVICE_CIDRS, found, body, group=1, missing_ok=True))
 
 
-def _is_needed(views: Views, found: Range) -> bool:
+def _has_dependent_addresses(views: Views, found: Range) -> bool:
     """Whether an address is in this range and in no other."""
     ranges = _networks(found)
     others = [network for one in views[Range].all() if one.uid != found.uid for network in _networks(one)]

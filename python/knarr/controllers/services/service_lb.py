@@ -56,7 +56,7 @@ class Service(ObjectRow):
 
     @property
     def held(self) -> set[Port]:
-        """The ports that it already has. They are the same for all addresses."""
+        """The ports that its status already lists. They are the same for all addresses."""
         ports = self.ingress[0].get("ports") if self.ingress else None
         return {(port["protocol"], port["port"]) for port in ports or ()}
 
@@ -99,8 +99,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     nodes = [n for n in views[Node].all() if n.ready == "True" and _EXCLUDED not in (n.labels or {}) and n.address]
     nodes, why = _usable_nodes(views, service, nodes)
     if service.policy == "Local":
-        here = _nodes_with_endpoints(views, service)
-        nodes = [node for node in nodes if node.name in here]
+        with_endpoints = _nodes_with_endpoints(views, service)
+        nodes = [node for node in nodes if node.name in with_endpoints]
     addresses = sorted({node.address for node in nodes if service.address in (None, "", node.address)})
     if why:
         plan.requeue_after = _PENDING_SECONDS
@@ -122,8 +122,8 @@ def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[li
     if service.address and all(node.address != service.address for node in nodes):
         return [], f"no node has the address {service.address}"
     wanted, held = service.wanted, service.held
-    if rival := min(_port_conflicts(views, service), default=None):
-        return [], _conflict_message(rival[0], f"by Service {rival[1]}")
+    if conflict := min(_port_conflicts(views, service), default=None):
+        return [], _conflict_message(conflict[0], f"by Service {conflict[1]}")
     names = {f"{protocol}/{number}": (protocol, number) for protocol, number in wanted}
     used = [(names[each], node.name) for node in nodes for each in (node.listening or "").split(",") if each in names]
     if not used:

@@ -36,7 +36,7 @@ class Matcher:
         return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
 
     def acceptable(self, claim: Claim, volumes: Iterable[Volume]) -> Iterator[Volume]:
-        """Those of these free volumes that the binder may choose for a claim.
+        """Yield the free volumes that the binder may choose for a claim.
 
         If the class waits for a pod, the scheduler chooses. A scheduler of an earlier release names only a node, also
         for a class that creates no volumes, and leaves the choice among that node's volumes to the binder.
@@ -75,7 +75,7 @@ def mismatch_reason(volume: Volume, claim: Claim) -> str:
     return _incompatibility(volume, claim)
 
 
-def modes_differ(volume: Volume, claim: Claim) -> bool:
+def volume_modes_differ(volume: Volume, claim: Claim) -> bool:
     return bool((volume.get("volumeMode") or "Filesystem") != (claim.get("volumeMode") or "Filesystem"))
 
 
@@ -90,7 +90,7 @@ def _is_reserved(volume: Volume, claim: Claim) -> bool:
 def _incompatibility(volume: Volume, claim: Claim) -> str:
     if (volume.get("volumeAttributesClassName") or "") != (claim.get("volumeAttributesClassName") or ""):
         return "volumeAttributesClassName does not match"
-    if modes_differ(volume, claim):
+    if volume_modes_differ(volume, claim):
         return "incompatible volumeMode"
     if not set(claim.get("accessModes") or ()) <= set(volume.get("accessModes") or ()):
         return "incompatible accessMode"

@@ -54,7 +54,7 @@ class Claim(StorageRow):
         return (self.get("resources") or {}).get("requests") or {}
 
     @property
-    def names_class(self) -> bool:
+    def specifies_class(self) -> bool:
         """Whether the claim specifies a class. The empty name does: it requests a volume without a class."""
         return self.has(_CLASS) or self.get("storageClassName") is not None
 

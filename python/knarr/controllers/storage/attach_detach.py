@@ -98,12 +98,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         claim = views[Claim].get(namespace, name)
         if claim is not None and _attachable_volume(views, plan, claim) is not None:
             pods = [pod for pod in views[Pod].in_namespace(namespace) if claim in _pod_claims(views, pod)]
-            _attach(views, plan, key, _desired_attachments(views, plan, pods))
+            _create_attachments(views, plan, key, _desired_attachments(views, plan, pods))
         return plan
     pods = views[Pod].with_field("spec.nodeName", name) if len(views[Claim]) else []
-    demands = _desired_attachments(views, plan, pods)
-    _attach(views, plan, key, demands)
-    _update_node(views, plan, name, {demand.unique_name: demand for demand in demands}, now)
+    all_desired = _desired_attachments(views, plan, pods)
+    _create_attachments(views, plan, key, all_desired)
+    _update_node(views, plan, name, {desired.unique_name: desired for desired in all_desired}, now)
     return plan
 
 
@@ -140,69 +140,69 @@ def _desired_attachments(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[
         for claim in _pod_claims(views, pod):
             volume = _attachable_volume(views, plan, claim)
             if volume is not None and views[Node].get("", pod.node) is not None:
-                demand = DesiredAttachment(volume, pod.node)
-                found.setdefault((demand.unique_name, pod.node), demand).pods.append(pod)
+                desired = DesiredAttachment(volume, pod.node)
+                found.setdefault((desired.unique_name, pod.node), desired).pods.append(pod)
     return list(found.values())
 
 
-def _attach(views: Views, plan: Plan, key: str, demands: list[DesiredAttachment]) -> None:
+def _create_attachments(views: Views, plan: Plan, key: str, all_desired: list[DesiredAttachment]) -> None:
     blocked = set()
     taken = set()
-    for demand in demands:
-        if views[Attachment].get("", _attachment_name_for(demand.volume, demand.node)) is not None:
+    for desired in all_desired:
+        if views[Attachment].get("", _attachment_name_for(desired.volume, desired.node)) is not None:
             continue
-        exclusive = not {"ReadWriteMany", "ReadOnlyMany"} & set(demand.volume.get("accessModes") or ())
-        if exclusive and (demand.unique_name in taken or _is_attached_elsewhere(views, demand)):
-            blocked.add(mark := (demand.unique_name, demand.node, *(pod.uid for pod in demand.pods)))
+        exclusive = not {"ReadWriteMany", "ReadOnlyMany"} & set(desired.volume.get("accessModes") or ())
+        if exclusive and (desired.unique_name in taken or _is_attached_elsewhere(views, desired)):
+            blocked.add(mark := (desired.unique_name, desired.node, *(pod.uid for pod in desired.pods)))
             if mark not in views.memory.get(f"blocked {key}", ()):
                 why = "Volume is already exclusively attached to one node and can't be attached to another"
-                plan.events += demand.events(
-                    "FailedAttachVolume", f'Multi-Attach error for volume "{demand.volume.name}" {why}'
+                plan.events += desired.events(
+                    "FailedAttachVolume", f'Multi-Attach error for volume "{desired.volume.name}" {why}'
                 )
             requeue(plan, _RETRY_SECONDS)
         else:
-            taken.add(demand.unique_name)
-            plan.writes.append(Write("create", VOLUME_ATTACHMENTS, body=_new_attachment(demand), exists_ok=True))
+            taken.add(desired.unique_name)
+            plan.writes.append(Write("create", VOLUME_ATTACHMENTS, body=_new_attachment(desired), exists_ok=True))
     _set_or_clear_memory(views, f"blocked {key}", blocked)
 
 
-def _is_attached_elsewhere(views: Views, demand: DesiredAttachment) -> bool:
+def _is_attached_elsewhere(views: Views, desired: DesiredAttachment) -> bool:
     """Whether the volume is attached to another node. The view may lack a new attachment, so the server is asked too.
     There is only one worker, so no attachment is created between this request and the write."""
     known = (
-        *views[Attachment].with_field("spec.source.persistentVolumeName", demand.volume.name),
-        *views[Attachment].with_field(f"metadata.annotations['{VOLUME_KEY}']", demand.unique_name),
+        *views[Attachment].with_field("spec.source.persistentVolumeName", desired.volume.name),
+        *views[Attachment].with_field(f"metadata.annotations['{VOLUME_KEY}']", desired.unique_name),
     )
-    if any(attachment.node != demand.node for attachment in known):
+    if any(attachment.node != desired.node for attachment in known):
         return True
     (found,) = views.ask(
-        Question(f"{VOLUME_ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_volume_label(demand)}")
+        Question(f"{VOLUME_ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_volume_label(desired)}")
     )
     if isinstance(found, ApiError):
         raise found
-    return any(attachment["spec"]["nodeName"] != demand.node for attachment in found["items"])
+    return any(attachment["spec"]["nodeName"] != desired.node for attachment in found["items"])
 
 
 def _attachment_name_for(volume: Volume, node: str) -> str:
     return attachment_name(volume.get("csi")["driver"], volume.get("csi")["volumeHandle"], node)
 
 
-def _volume_label(demand: DesiredAttachment) -> str:
-    return digest(demand.unique_name)[:40]
+def _volume_label(desired: DesiredAttachment) -> str:
+    return digest(desired.unique_name)[:40]
 
 
-def _new_attachment(demand: DesiredAttachment) -> Object:
+def _new_attachment(desired: DesiredAttachment) -> Object:
     metadata = {
-        "name": _attachment_name_for(demand.volume, demand.node),
-        "labels": {VOLUME_KEY: _volume_label(demand)},
-        "annotations": {VOLUME_KEY: demand.unique_name},
+        "name": _attachment_name_for(desired.volume, desired.node),
+        "labels": {VOLUME_KEY: _volume_label(desired)},
+        "annotations": {VOLUME_KEY: desired.unique_name},
     }
-    source = {"persistentVolumeName": demand.volume.name}
-    spec = {"attacher": demand.volume.get("csi")["driver"], "nodeName": demand.node, "source": source}
+    source = {"persistentVolumeName": desired.volume.name}
+    spec = {"attacher": desired.volume.get("csi")["driver"], "nodeName": desired.node, "source": source}
     return with_kind(VOLUME_ATTACHMENTS, metadata=metadata, spec=spec)
 
 
-def _attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:
+def _managed_attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:
     """The attachments created by this controller or kube-controller-manager, with their volumes' unique names."""
     for attachment in views[Attachment].with_field("spec.nodeName", node):
         volume = views[Volume].get("", attachment.volume or "")
@@ -212,7 +212,7 @@ def _attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:
             yield DesiredAttachment(volume, node).unique_name, attachment
 
 
-def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, DesiredAttachment], now: datetime) -> None:
+def _update_node(views: Views, plan: Plan, name: str, all_desired: dict[str, DesiredAttachment], now: datetime) -> None:
     """Detach what is not needed, and list the rest in `volumesAttached`."""
     node = views[Node].get("", name)
     before = (node.attached if node is not None else None) or []
@@ -220,11 +220,11 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Desired
     attached = {each for each in listed if not each.startswith(UNIQUE_PREFIX)}
     detach: list[Attachment] = []
     unneeded_since: dict[str, datetime] = {}
-    for volume, attachment in _attachments(views, name):
+    for volume, attachment in _managed_attachments(views, name):
         if attachment.deleted:
             continue
-        if (demand := demands.get(volume)) is not None:
-            plan.events += _progress_events(demand, attachment, volume in listed)
+        if (desired := all_desired.get(volume)) is not None:
+            plan.events += _progress_events(desired, attachment, volume in listed)
         else:
             since = unneeded_since[attachment.uid] = views.memory.get(f"unneeded {name}", {}).get(attachment.uid, now)
             if _may_detach(plan, node, volume, (now - since).total_seconds()):
@@ -241,12 +241,12 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Desired
     plan.writes += [delete_object(VOLUME_ATTACHMENTS, a, group=1) for a in detach]
 
 
-def _progress_events(demand: DesiredAttachment, attachment: Attachment, listed: bool) -> list[Event]:
-    volume = f'volume "{demand.volume.name}"'
+def _progress_events(desired: DesiredAttachment, attachment: Attachment, listed: bool) -> list[Event]:
+    volume = f'volume "{desired.volume.name}"'
     if attachment.attached and not listed:
-        return demand.events("SuccessfulAttachVolume", f"AttachVolume.Attach succeeded for {volume} ", "Normal")
+        return desired.events("SuccessfulAttachVolume", f"AttachVolume.Attach succeeded for {volume} ", "Normal")
     if attachment.error and not attachment.attached:
-        return demand.events("FailedAttachVolume", f"AttachVolume.Attach failed for {volume} : {attachment.error}")
+        return desired.events("FailedAttachVolume", f"AttachVolume.Attach failed for {volume} : {attachment.error}")
     return []
 
 

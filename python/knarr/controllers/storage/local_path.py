@@ -83,7 +83,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if _needs_volume(views, claim):
             _provision(views, plan, claim)
         elif (volume := views[Volume].get("", claim.volume_name or "")) is not None:
-            _expand(plan, claim, volume)
+            _expand_volume(plan, claim, volume)
     return plan
 
 
@@ -95,7 +95,7 @@ def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
     if not plan.writes:
         _sync_finalizer(plan, volume)
     if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
-        _expand(plan, claim, volume)
+        _expand_volume(plan, claim, volume)
     if not plan.writes and not volume.annotation(CREATED) and (node := _node_of(views, volume)) is not None:
         _mark_node_volumes_created(views, plan, node, only=volume.name)
 
@@ -112,7 +112,7 @@ def _sync_finalizer(plan: Plan, volume: Volume) -> None:
 
 
 def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str = "") -> None:
-    """Mark the volumes that a Node lists as created. It is trusted only for its own volumes."""
+    """Mark the volumes that a Node lists as created. A Node is trusted only about its own volumes."""
     names = set((node.created_volumes or "").split(","))
     for name in sorted(names & {only} if only else names):
         volume = views[Volume].get("", name)
@@ -178,7 +178,7 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
         text = f'the parameters {", ".join(sorted(found.parameters))} of StorageClass "{found.name}" have no effect'
         plan.events.append(Event(regarding, "ParametersIgnored", text, "Warning"))
     name = f"pvc-{claim.uid}"
-    here = {"key": _HOST, "operator": "In", "values": [_host_name(node)]}
+    on_node = {"key": _HOST, "operator": "In", "values": [_host_name(node)]}
     body: Object = {
         "apiVersion": "v1",
         "kind": PERSISTENT_VOLUMES.kind,
@@ -188,7 +188,7 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
             "capacity": {"storage": claim.requests["storage"]},
             "claimRef": regarding,
             "local": {"path": f"{node.folder}/{name}"},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
             "persistentVolumeReclaimPolicy": found.reclaim or "Delete",
             "storageClassName": found.name,
             "volumeMode": "Filesystem",
@@ -202,11 +202,11 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
     plan.writes.append(Write("create", PERSISTENT_VOLUMES, body=body, exists_ok=True, on_success=done))
 
 
-def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
+def _expand_volume(plan: Plan, claim: Claim, volume: Volume) -> None:
     """Raise the volume's capacity to the request. A folder has no size limit, so only the number changes."""
     is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
-    is_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
-    if is_bound and is_small and volume.annotation(PROVISIONED_BY) == NAME:
+    is_too_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+    if is_bound and is_too_small and volume.annotation(PROVISIONED_BY) == NAME:
         plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
 
 

@@ -27,7 +27,7 @@ from knarr.controllers.runtime.declare import Controller, Identity, Question, Vi
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
-from knarr.controllers.storage._matching import NO_PROVISIONER, Matcher, mismatch_reason, modes_differ
+from knarr.controllers.storage._matching import NO_PROVISIONER, Matcher, mismatch_reason, volume_modes_differ
 from knarr.controllers.storage._rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -52,7 +52,7 @@ from knarr.kits.text.timestamps import format_time
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"
 _IN_TREE: Final = "kubernetes.io/"  # the prefix of in-tree provisioners, which external ones may not use
-_WITHOUT_VOLUME: Final = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
+_UNBOUND_STATUS: Final = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
 _RETRY_SECONDS: Final = 5.0
 
 
@@ -151,7 +151,7 @@ class _Binder:
                 self.plan.report.append(f"the server has not confirmed the state of volume {name}")
                 self.plan.requeue_after = _RETRY_SECONDS
                 return
-        write = _claim_status_patch(claim, {"phase": "Lost", **_WITHOUT_VOLUME})
+        write = _claim_status_patch(claim, {"phase": "Lost", **_UNBOUND_STATUS})
         self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
 
     def _sync_prebound(self, claim: Claim) -> None:
@@ -172,7 +172,7 @@ class _Binder:
     def _provision(self, claim: Claim) -> None:
         """No volume fits: record who will create one, or what the claim waits for."""
         found = self._views[StorageClass].get("", claim.storage_class)
-        if not claim.names_class and (default := _default_class(self._views)) is not None:
+        if not claim.specifies_class and (default := _default_class(self._views)) is not None:
             self.plan.writes.append(patch_claim(claim, {"spec": {"storageClassName": default.name}}))
         elif not claim.storage_class:
             text = "no persistent volumes available for this claim and no storage class is set"
@@ -202,7 +202,7 @@ class _Binder:
     def _keep_pending(self, claim: Claim, *events: Event) -> None:
         self.plan.events += events
         if claim.phase != "Pending" or claim.capacity or claim.access_modes or claim.attributes_class:
-            self.plan.writes.append(_claim_status_patch(claim, {"phase": "Pending", **_WITHOUT_VOLUME}))
+            self.plan.writes.append(_claim_status_patch(claim, {"phase": "Pending", **_UNBOUND_STATUS}))
 
     def _bind(self, claim: Claim, volume: Volume) -> None:
         """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. A second
@@ -218,7 +218,7 @@ class _Binder:
             body: Object = {"spec": {"claimRef": ref}}
             if volume.is_free:
                 body["metadata"] = {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
-            # A volume that is given to a claim which is already gone would be released, and perhaps deleted.
+            # Check the claim first: a volume that is bound to a deleted claim is released, and perhaps deleted.
             writes += [require_claim_unchanged(claim), patch_volume(volume, body, group=1)]
         if volume.phase != "Bound":
             writes.append(
@@ -247,7 +247,7 @@ class _Binder:
         elif claim is None or claim.uid != volume.claim_uid:
             self._release(volume, require_claim_gone(volume))
         elif not claim.volume_name:
-            if modes_differ(volume, claim):
+            if volume_modes_differ(volume, claim):
                 self.plan.events += _mode_mismatch_events(claim, volume)
         elif claim.volume_name != volume.name:
             self._unbind(volume)
@@ -276,7 +276,7 @@ class _Binder:
 
 
 def _may_bind(claim: Claim, volume: Volume) -> bool:
-    """A claim that is being deleted only gets a volume that is already its own. Any other would be released at once."""
+    """A terminating claim may bind only its reserved volume, because any other would be released at once."""
     return claim.deleted is None or volume.claim_uid == claim.uid
 
 

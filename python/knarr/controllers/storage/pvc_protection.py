@@ -35,8 +35,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
-    dying = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
-    unused = _unused_claims(dying, views[Pod].in_namespace(namespace)) if dying else []
+    terminating = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
+    unused = _unused_claims(terminating, views[Pod].in_namespace(namespace)) if terminating else []
     if not unused:
         return Plan(writes)
     # Confirm with the server: the view may lack a new pod, and deleting the claim may delete its data.
@@ -45,7 +45,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
     unused = _unused_claims(unused, [_pod_row(pod) for pod in pods["items"]])
     writes += [unprotect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
-    return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(dying) else None)
+    return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(terminating) else None)
 
 
 def _pod_row(pod: Object) -> Pod:

@@ -139,11 +139,11 @@ class Replicas:
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
             return Plan(claims)  # the counts depend on these writes, which wake the key again
-        work = _ReconcileState(self.resource, views, plan, found, selector, now)
+        state = _ReconcileState(self.resource, views, plan, found, selector, now)
         active = [pods for pods in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(pods)]
         if found.deleted is None:
-            _scale_pods(work, sum(pods.number for pods in active))
-        _write_status(work, active)
+            _scale_pods(state, sum(pods.number for pods in active))
+        _write_status(state, active)
         return plan
 
     def _adopt_and_release(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
@@ -180,20 +180,20 @@ def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
     return pod.deleted is None and pod.phase not in ("Succeeded", "Failed")
 
 
-def _scale_pods(work: _ReconcileState, active: int) -> None:
+def _scale_pods(state: _ReconcileState, active: int) -> None:
     """Writes that create or delete pods until the number is right. If one fails, the status says so."""
-    plan, found = work.plan, work.found
+    plan, found = state.plan, state.found
     wanted = 1 if found.replicas is None else found.replicas
     missing = wanted - active
-    regarding = reference_to(work.resource, found)
+    regarding = reference_to(state.resource, found)
     if missing > 0:
-        body = pod_from_template(found.template, controller_reference(work.resource, found.name, found.uid))
+        body = pod_from_template(found.template, controller_reference(state.resource, found.name, found.uid))
         plan.writes += create_pods(regarding, [body] * min(missing, _BURST, pods_per_plan_max(body)))
     elif missing < 0:
-        strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
-        owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
+        strays = {pod.uid for pod in state.views[Pod].strays(found.uid, state.selector)}
+        owned = [pod for pod in state.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
         ranked = sort_for_deletion(
-            in_same_namespace(found, owned), _related_pods_per_node(work.views, found), work.now, found.min_ready or 0
+            in_same_namespace(found, owned), _related_pods_per_node(state.views, found), state.now, found.min_ready or 0
         )
         plan.writes += (delete_pod(regarding, pod) for pod in ranked[: min(-missing, _BURST)])
     if missing:
@@ -260,30 +260,33 @@ def _parse_deletion_cost(text: str | None) -> int:
         return 0
 
 
-def _count_available(work: _ReconcileState, ready: int) -> int:
+def _count_available(state: _ReconcileState, ready: int) -> int:
     """The number of available pods. The plan requeues when the next one becomes available."""
-    min_ready = work.found.min_ready or 0
+    min_ready = state.found.min_ready or 0
     if not min_ready:
         return ready
-    groups = filter(_is_active, work.views.counts(ReadyGroup).of(work.found.uid, work.selector, work.found.namespace))
+    groups = filter(
+        _is_active, state.views.counts(ReadyGroup).of(state.found.uid, state.selector, state.found.namespace)
+    )
     waits = [
-        (seconds_until_available(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups
+        (seconds_until_available(group.ready, group.ready_since, min_ready, state.now), group.number)
+        for group in groups
     ]
     later = [wait for wait, _ in waits if wait]
     if later:
-        work.plan.requeue_after = min(later) + 0.01
+        state.plan.requeue_after = min(later) + 0.01
     return sum(number for wait, number in waits if wait == 0.0)
 
 
-def _write_status(work: _ReconcileState, active: list[PodGroup]) -> None:
-    resource, plan, found, now = work.resource, work.plan, work.found, work.now
+def _write_status(state: _ReconcileState, active: list[PodGroup]) -> None:
+    resource, plan, found, now = state.resource, state.plan, state.found, state.now
     template = (((found.template or {}).get("metadata") or {}).get("labels") or {}).items()
     ready = sum(pods.number for pods in active if pods.ready == "True")
     status: Object = {
         "replicas": sum(pods.number for pods in active),
         "fullyLabeledReplicas": sum(pods.number for pods in active if template <= (pods.labels or {}).items()),
         "readyReplicas": ready,
-        "availableReplicas": _count_available(work, ready),
+        "availableReplicas": _count_available(state, ready),
         "observedGeneration": found.generation or 0,
     }
     before = found.status or {}

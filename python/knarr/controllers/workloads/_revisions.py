@@ -36,8 +36,8 @@ class Revision(ObjectRow):
     def template(self) -> dict[str, Any]:
         """The pod template, or {} if there is none: the API does not validate a revision's data."""
         match self.data:
-            case {"spec": {"template": {"spec": dict()} as held}}:
-                return {key: value for key, value in held.items() if key != "$patch"}
+            case {"spec": {"template": {"spec": dict()} as content}}:
+                return {key: value for key, value in content.items() if key != "$patch"}
         return {}
 
     def hash(self, label: str) -> str:
@@ -67,7 +67,7 @@ class LatestRevision:
     """The revision of a set's template."""
 
     name: str
-    hash: str  # the end of its name
+    hash: str  # The suffix of its name.
     collisions: int  # the number of name collisions
     duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
@@ -82,22 +82,22 @@ def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]
 def revision_data(template: dict[str, Any] | None) -> Object:
     """The `data` of a template's revision. Its keys are in kube-controller-manager's order, because clients find the
     revision by comparing the text."""
-    held: Object = json.loads(
+    content: Object = json.loads(
         json.dumps({"spec": {"template": {"$patch": "replace", **(template or {})}}}, sort_keys=True)
     )
-    return held
+    return content
 
 
 def _without_nulls(value: Any) -> Any:
     """Drop null fields for comparison: Kubernetes before 1.34 wrote `creationTimestamp: null` into revisions."""
     if isinstance(value, dict):
-        return {key: _without_nulls(held) for key, held in value.items() if held is not None}
-    return [_without_nulls(held) for held in value] if isinstance(value, list) else value
+        return {key: _without_nulls(content) for key, content in value.items() if content is not None}
+    return [_without_nulls(content) for content in value] if isinstance(value, list) else value
 
 
 def data_hashes(data: Object, collisions: int) -> Iterator[str]:
-    """The same hashes as in kube-controller-manager for a StatefulSet, for this number of collisions and all higher
-    ones: FNV-1 of the data's text and the number."""
+    """Yield a hash for each collision count from `collisions` on. As in Kubernetes' StatefulSet controller, it is FNV-1
+    of the data's JSON and the count."""
     common = _fnv1(0x811C9DC5, json_dumps(data))
     return (safe_encode_hash(_fnv1(common, str(number).encode())) for number in count(collisions))
 

@@ -92,56 +92,56 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     status = cronjob.status or {}
     jobs = in_same_namespace(cronjob, views[ChildJob].controlled_by(cronjob.uid))
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
-    work = _ReconcileState(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
-    _prune_active_jobs(work)
-    _record_jobs(work)
+    state = _ReconcileState(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
+    _prune_active_jobs(state)
+    _record_jobs(state)
     # Keep old Jobs until the status has recorded their times. The status write wakes this key again.
-    if not work.changes:
-        _prune_finished_jobs(work)
-    observed = _status_writes(work)
-    changed = _schedule_changed_at(work, key)
+    if not state.changes:
+        _prune_finished_jobs(state)
+    observed = _status_writes(state)
+    changed = _schedule_changed_at(state, key)
     if cronjob.deleted is None:
-        schedule = _parse_schedule(work)
+        schedule = _parse_schedule(state)
         if schedule is not None:
-            _start_due_job(work, schedule, changed)
+            _start_due_job(state, schedule, changed)
     if plan.writes:
         plan.failed = lambda error: observed
-    plan.writes += _status_writes(work)
+    plan.writes += _status_writes(state)
     return plan
 
 
-def _status_writes(work: _ReconcileState) -> list[Write]:
-    cronjob, changes = work.cronjob, dict(work.changes)
-    if work.active != (work.status.get("active") or []):
-        changes["active"] = work.active or None
+def _status_writes(state: _ReconcileState) -> list[Write]:
+    cronjob, changes = state.cronjob, dict(state.changes)
+    if state.active != (state.status.get("active") or []):
+        changes["active"] = state.active or None
     if not changes:
         return []
     body = {"status": changes}
     return [patch_status(CRON_JOBS, cronjob, body, group=_STATUS)]
 
 
-def _prune_active_jobs(work: _ReconcileState) -> None:
+def _prune_active_jobs(state: _ReconcileState) -> None:
     """Removes the Jobs that have finished or disappeared from the list of running ones. The view may not have a new Job
     yet, so the server confirms that one is missing. Raises ApiError if it cannot tell."""
-    namespace, running = work.cronjob.namespace, []
-    for entry in work.active:
-        job = work.views[ChildJob].get(namespace, entry["name"])
+    namespace, running = state.cronjob.namespace, []
+    for entry in state.active:
+        job = state.views[ChildJob].get(namespace, entry["name"])
         if job is not None and job.uid == entry["uid"]:
             if job.outcome:
-                work.add_event("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
+                state.add_event("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
             else:
                 running.append(entry)
-        elif _job_exists(work, entry["name"], entry["uid"]):
+        elif _job_exists(state, entry["name"], entry["uid"]):
             running.append(entry)
         else:
-            work.add_event("MissingJob", f"Active job went missing: {entry['name']}")
-    work.active = running
+            state.add_event("MissingJob", f"Active job went missing: {entry['name']}")
+    state.active = running
 
 
-def _job_exists(work: _ReconcileState, name: str, uid: str) -> bool:
+def _job_exists(state: _ReconcileState, name: str, uid: str) -> bool:
     if not _JOB_NAME.fullmatch(name):  # The name comes from the status, which is not validated.
         return False
-    (found,) = work.views.ask(Question(JOBS.path(work.cronjob.namespace, name)))
+    (found,) = state.views.ask(Question(JOBS.path(state.cronjob.namespace, name)))
     if isinstance(found, NotFound):
         return False
     if isinstance(found, ApiError):
@@ -149,21 +149,21 @@ def _job_exists(work: _ReconcileState, name: str, uid: str) -> bool:
     return bool(found["metadata"]["uid"] == uid)
 
 
-def _record_jobs(work: _ReconcileState) -> None:
+def _record_jobs(state: _ReconcileState) -> None:
     """Adds new Jobs to the list of running ones, and updates the times of the last start and the last success."""
-    known = {entry["uid"] for entry in work.active}
-    for job in work.jobs:
-        scheduled = _scheduled_time(work.cronjob, job)
+    known = {entry["uid"] for entry in state.active}
+    for job in state.jobs:
+        scheduled = _scheduled_time(state.cronjob, job)
         if job.uid not in known and not job.outcome and job.deleted is None:
             if scheduled is not None:
-                work.active.append(_job_reference(job))
+                state.active.append(_job_reference(job))
             else:
                 message = f"Saw a job that the controller did not create or forgot: {job.name}"
-                work.add_event("UnexpectedJob", message, "Warning")
-        if scheduled is not None and scheduled.timestamp() <= work.now:
-            _advance_time(work, "lastScheduleTime", scheduled)
+                state.add_event("UnexpectedJob", message, "Warning")
+        if scheduled is not None and scheduled.timestamp() <= state.now:
+            _advance_status_time(state, "lastScheduleTime", scheduled)
         if job.outcome == "Complete" and (completed := time_or_none(job.completed)) is not None:
-            _advance_time(work, "lastSuccessfulTime", completed)
+            _advance_status_time(state, "lastSuccessfulTime", completed)
 
 
 def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
@@ -172,122 +172,122 @@ def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
     return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
 
 
-def _status_time(work: _ReconcileState, name: str) -> datetime | None:
+def _status_time(state: _ReconcileState, name: str) -> datetime | None:
     """A timestamp field of the status, including pending changes."""
-    return time_or_none(work.changes.get(name) or work.status.get(name))
+    return time_or_none(state.changes.get(name) or state.status.get(name))
 
 
-def _advance_time(work: _ReconcileState, name: str, time: datetime) -> None:
-    before = _status_time(work, name)
+def _advance_status_time(state: _ReconcileState, name: str, time: datetime) -> None:
+    before = _status_time(state, name)
     if before is None or time.replace(microsecond=0) > before:
-        work.changes[name] = format_time(time)
+        state.changes[name] = format_time(time)
 
 
 def _job_reference(job: ChildJob) -> Object:
     return reference_to(JOBS, job) | {"resourceVersion": str(job.revision)}
 
 
-def _prune_finished_jobs(work: _ReconcileState) -> None:
+def _prune_finished_jobs(state: _ReconcileState) -> None:
     """Keeps only the last finished Jobs."""
     for outcome, limit in (("Complete", "successfulJobsHistoryLimit"), ("Failed", "failedJobsHistoryLimit")):
-        kept = work.spec.get(limit)
+        kept = state.spec.get(limit)
         if kept is None:
             continue
-        ended = [job for job in work.jobs if job.outcome == outcome and job.deleted is None]
+        ended = [job for job in state.jobs if job.outcome == outcome and job.deleted is None]
         ended.sort(key=lambda job: (job.started is None, job.started or "", job.name))
         for job in ended[: max(0, len(ended) - kept)]:
-            _delete_job(work, job.name, job.uid, _START)
+            _delete_job(state, job.name, job.uid, _START)
 
 
-def _delete_job(work: _ReconcileState, name: str, uid: str, group: int) -> None:
-    work.plan.writes.append(
+def _delete_job(state: _ReconcileState, name: str, uid: str, group: int) -> None:
+    state.plan.writes.append(
         Write(
             "delete",
             JOBS,
-            work.cronjob.namespace,
+            state.cronjob.namespace,
             name,
             uid=uid,
             propagation="Background",
             group=group,
             missing_ok=True,
-            on_success=work.event("SuccessfulDelete", f"Deleted job {name}"),
-            on_failure=work.event("FailedDelete", "Deleted job: {error}", "Warning"),
+            on_success=state.event("SuccessfulDelete", f"Deleted job {name}"),
+            on_failure=state.event("FailedDelete", "Deleted job: {error}", "Warning"),
         )
     )
 
 
-def _schedule_changed_at(work: _ReconcileState, key: str) -> int:
+def _schedule_changed_at(state: _ReconcileState, key: str) -> int:
     """When this process last saw the schedule or the time zone change; 0 if never."""
-    current = _LastSchedule(work.cronjob.uid, work.spec.get("schedule"), work.spec.get("timeZone"))
-    before: _LastSchedule = work.views.memory.get(key, current)
+    current = _LastSchedule(state.cronjob.uid, state.spec.get("schedule"), state.spec.get("timeZone"))
+    before: _LastSchedule = state.views.memory.get(key, current)
     if before.uid == current.uid:
         same = (before.schedule, before.zone) == (current.schedule, current.zone)
-        current = before if same else current._replace(changed=int(work.now))
-    work.views.memory[key] = current
+        current = before if same else current._replace(changed=int(state.now))
+    state.views.memory[key] = current
     return current.changed
 
 
-def _parse_schedule(work: _ReconcileState) -> Schedule | None:
+def _parse_schedule(state: _ReconcileState) -> Schedule | None:
     """The parsed schedule, or None if no Job should be started. An event then says why."""
-    text, zone = work.spec.get("schedule", ""), work.spec.get("timeZone")
+    text, zone = state.spec.get("schedule", ""), state.spec.get("timeZone")
     try:
         Clock(zone)
-        return None if work.spec.get("suspend") else Schedule(text, zone)
+        return None if state.spec.get("suspend") else Schedule(text, zone)
     except ZoneInfoNotFoundError:
-        work.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
+        state.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
     except ValueError as error:
-        work.add_event("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")
+        state.add_event("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")
     return None
 
 
-def _start_due_job(work: _ReconcileState, schedule: Schedule, changed: int) -> None:
+def _start_due_job(state: _ReconcileState, schedule: Schedule, changed: int) -> None:
     """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
     changed. Its times before that were never due, so they are not missed."""
-    spec, now = work.spec, int(work.now)
-    since = _status_time(work, "lastScheduleTime") or time_or_none(work.cronjob.created)
+    spec, now = state.spec, int(state.now)
+    since = _status_time(state, "lastScheduleTime") or time_or_none(state.cronjob.created)
     begin = int(since.timestamp()) if since else now
     try:
         found = latest_due_run(schedule, begin, now)
     except ValueError as error:
-        work.add_event("InvalidSchedule", f"invalid schedule: {spec.get('schedule')} : {error}", "Warning")
+        state.add_event("InvalidSchedule", f"invalid schedule: {spec.get('schedule')} : {error}", "Warning")
         return
     following = schedule.after(begin if found.latest is None else found.latest)
     if following is not None:
-        work.plan.requeue_after = following - work.now + _CLOCK_SKEW_SECONDS
+        state.plan.requeue_after = following - state.now + _CLOCK_SKEW_SECONDS
     if found.latest is None or found.latest < changed:
         return
     deadline = spec.get("startingDeadlineSeconds")
     if deadline is not None and found.latest + deadline < now:
         when = datetime.fromtimestamp(found.latest, UTC).strftime("%a, %d %b %Y %H:%M:%S %z")
-        work.add_event("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
+        state.add_event("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
         return
     if found.many and (deadline is None or latest_due_run(schedule, max(begin, now - deadline), now).many):
         message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
-        work.add_event("TooManyMissedTimes", message, "Warning")
-    _start_at(work, schedule, found.latest)
+        state.add_event("TooManyMissedTimes", message, "Warning")
+    _start_job(state, schedule, found.latest)
 
 
-def _start_at(work: _ReconcileState, schedule: Schedule, time: int) -> None:
-    spec, cronjob = work.spec, work.cronjob
+def _start_job(state: _ReconcileState, schedule: Schedule, time: int) -> None:
+    spec, cronjob = state.spec, state.cronjob
     name = _job_name(cronjob, time)
-    if any(entry["name"] == name for entry in work.active):
+    if any(entry["name"] == name for entry in state.active):
         return
     started = datetime.fromtimestamp(time, UTC)
-    if work.views[ChildJob].get(cronjob.namespace, name) is not None:
+    if state.views[ChildJob].get(cronjob.namespace, name) is not None:
         # The name is taken: by an earlier time in the same minute, or by a Job of another owner.
-        if any(job.name == name for job in work.jobs):
-            _advance_time(work, "lastScheduleTime", started)
+        if any(job.name == name for job in state.jobs):
+            _advance_status_time(state, "lastScheduleTime", started)
         return
     policy = spec.get("concurrencyPolicy")
-    if policy == "Forbid" and work.active:
+    if policy == "Forbid" and state.active:
         message = "Not starting job because prior execution is running and concurrency policy is Forbid"
-        work.add_event("JobAlreadyActive", message)
+        state.add_event("JobAlreadyActive", message)
         return
     if policy == "Replace":
-        for entry in work.active:
-            _delete_job(work, entry["name"], entry["uid"], _REPLACE)
-        work.active = []
-    work.plan.writes.append(
+        for entry in state.active:
+            _delete_job(state, entry["name"], entry["uid"], _REPLACE)
+        state.active = []
+    state.plan.writes.append(
         Write(
             "create",
             JOBS,
@@ -295,12 +295,12 @@ def _start_at(work: _ReconcileState, schedule: Schedule, time: int) -> None:
             body=_new_job(cronjob, name, time, schedule),
             group=_START,
             exists_ok=True,
-            on_success=work.event("SuccessfulCreate", f"Created job {name}"),
-            on_failure=work.event("FailedCreate", "Error creating job: {error}", "Warning"),
+            on_success=state.event("SuccessfulCreate", f"Created job {name}"),
+            on_failure=state.event("FailedCreate", "Error creating job: {error}", "Warning"),
         )
     )
     # The next reconcile sees the Job and adds it to the list of running ones.
-    _advance_time(work, "lastScheduleTime", started)
+    _advance_status_time(state, "lastScheduleTime", started)
 
 
 def _job_name(cronjob: CronJob, time: int) -> str:
@@ -311,14 +311,14 @@ def _new_job(cronjob: CronJob, name: str, time: int, schedule: Schedule) -> Obje
     template = (cronjob.spec or {}).get("jobTemplate") or {}
     metadata = template.get("metadata") or {}
     when = datetime.fromtimestamp(time, schedule.clock.zone or UTC).isoformat().replace("+00:00", "Z")
-    made: Object = {
+    job_metadata: Object = {
         "name": name,
         "annotations": (metadata.get("annotations") or {}) | {_SCHEDULED: when},
         "ownerReferences": [controller_reference(CRON_JOBS, cronjob.name, cronjob.uid)],
     }
     if metadata.get("labels"):
-        made["labels"] = metadata["labels"]
-    return with_kind(JOBS, metadata=made, spec=template.get("spec") or {})
+        job_metadata["labels"] = metadata["labels"]
+    return with_kind(JOBS, metadata=job_metadata, spec=template.get("spec") or {})
 
 
 CONTROLLER = Controller(

@@ -62,40 +62,40 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
     newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
-    work = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
+    state = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
     node_filter = NodeFilter(found)
-    for node in work.nodes:
+    for node in state.nodes:
         wanted, stays = node_filter.should_run(node)
         if wanted:
-            work.wanted.add(node.name)
+            state.wanted.add(node.name)
         if stays:
-            work.staying.add(node.name)
-    refusals: Counter[str] = views.memory.get(key) or Counter()
-    step = _sync_nodes(work)
+            state.staying.add(node.name)
+    rejections: Counter[str] = views.memory.get(key) or Counter()
+    step = _sync_nodes(state)
     if found.rolling is not None and not step.delete and not step.create:
-        step = replace(found, work.pods, work.wanted, newest.hash, now, refusals)
-    step.create.sort(key=refusals.__getitem__)
-    _count_refusals(work, key, step, refusals)
-    _write_status(work)
-    _plan_pod_writes(work, step)
-    _prune_history(work, revisions, pods)
+        step = replace(found, state.pods, state.wanted, newest.hash, now, rejections)
+    step.create.sort(key=rejections.__getitem__)
+    _track_rejections(state, key, step, rejections)
+    _write_status(state)
+    _plan_pod_writes(state, step)
+    _prune_history(state, revisions, pods)
     return plan
 
 
-def _count_refusals(work: _ReconcileState, key: str, step: Step, refusals: Counter[str]) -> None:
+def _track_rejections(state: _ReconcileState, key: str, step: Step, rejections: Counter[str]) -> None:
     """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
     rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
     if not nodes:
-        work.views.memory.pop(key, None)
+        state.views.memory.pop(key, None)
         return
 
     def failed(error: str) -> list[Write]:
-        counts = refusals + Counter([*nodes, nodes[0]])
-        work.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & work.staying})
+        counts = rejections + Counter([*nodes, nodes[0]])
+        state.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & state.staying})
         return []
 
-    work.plan.failed = failed
+    state.plan.failed = failed
 
 
 def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> list[Pod]:
@@ -114,13 +114,13 @@ def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> li
     return merged
 
 
-def _prune_history(work: _ReconcileState, revisions: list[Revision], pods: list[Pod]) -> None:
+def _prune_history(state: _ReconcileState, revisions: list[Revision], pods: list[Pod]) -> None:
     """Delete the oldest unused revisions. Unlike in a StatefulSet, revisions in use count towards the limit."""
-    current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
+    current = {state.newest.name, *(row.name for row in state.newest.duplicates)}
     past = [row for row in revisions if row.name not in current]
     hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
     used = {row.name for row in past if row.hash(REVISION) in hashes}
-    work.plan.writes += _revisions.prune_history(work.found, past, used, _PODS_GROUP)
+    state.plan.writes += _revisions.prune_history(state.found, past, used, _PODS_GROUP)
 
 
 def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
@@ -150,114 +150,116 @@ def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
     return on_nodes
 
 
-def _sync_nodes(work: _ReconcileState) -> Step:
+def _sync_nodes(state: _ReconcileState) -> Step:
     """Makes sure that each wanted node has one pod, and others none."""
     step = Step()
-    _expire_backoffs(work)
-    for node in work.nodes:
-        pods = work.pods.get(node.name)
+    _expire_backoffs(state)
+    for node in state.nodes:
+        pods = state.pods.get(node.name)
         if pods is None:
-            if node.name in work.wanted:
+            if node.name in state.wanted:
                 step.create.append(node.name)
-        elif node.name in work.staying:
-            _delete_surplus(work, node.name, pods, step)
+        elif node.name in state.staying:
+            _delete_surplus(state, node.name, pods, step)
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
-    existing = {node.name for node in work.nodes}
+    existing = {node.name for node in state.nodes}
     # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
-    lost = (pod for node, pods in work.pods.items() if node not in existing for pod in pods)
-    step.delete += [pod for pod in lost if not pod.node and pod.deleted is None]
+    stranded = (pod for node, pods in state.pods.items() if node not in existing for pod in pods)
+    step.delete += [pod for pod in stranded if not pod.node and pod.deleted is None]
     return step
 
 
-def _delete_surplus(work: _ReconcileState, node: str, pods: list[Pod], step: Step) -> None:
+def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Step) -> None:
     """Delete surplus pods on a node whose pod may stay."""
-    found = work.found
+    found = state.found
     running: list[Pod] = []
     for pod in pods:
         if pod.deleted is not None:
             continue
         name = f"daemon pod {pod.namespace}/{pod.name} on node {node}"
         if pod.phase == "Failed":
-            if _try_start_backoff(work, node):
-                work.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
+            if _try_start_backoff(state, node):
+                state.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
                 step.delete.append(pod)
         elif pod.phase == "Succeeded":
-            work.add_event("SucceededDaemonPod", f"Found succeeded {name}, will try to delete it", warning=False)
+            state.add_event("SucceededDaemonPod", f"Found succeeded {name}, will try to delete it", warning=False)
             step.delete.append(pod)
         else:
             running.append(pod)
     if not allows_surge(found):
         step.delete += running[1:]
         return
-    if not running and node in work.wanted:
+    if not running and node in state.wanted:
         step.create.append(node)
-    new = [pod for pod in running if is_new(found, pod, work.newest.hash)]
-    old = [pod for pod in running if not is_new(found, pod, work.newest.hash)]
+    new = [pod for pod in running if is_new(found, pod, state.newest.hash)]
+    old = [pod for pod in running if not is_new(found, pod, state.newest.hash)]
     step.delete += new[1:] + old[1:]
-    if new and old and (old[0].ready != "True" or new[0].seconds_until_available(found, work.now) == 0.0):
+    if new and old and (old[0].ready != "True" or new[0].seconds_until_available(found, state.now) == 0.0):
         step.delete.append(old[0])
 
 
-def _backoffs(work: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
+def _backoffs(state: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
     """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
-    backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
+    backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = state.views.memory.setdefault("pauses", {})
     return backoffs
 
 
-def _expire_backoffs(work: _ReconcileState) -> None:
-    backoffs = _backoffs(work)
-    for old in [old for old, (at, _) in backoffs.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
+def _expire_backoffs(state: _ReconcileState) -> None:
+    backoffs = _backoffs(state)
+    for old in [old for old, (at, _) in backoffs.items() if (state.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
         del backoffs[old]
 
 
-def _try_start_backoff(work: _ReconcileState, node: str) -> bool:
+def _try_start_backoff(state: _ReconcileState, node: str) -> bool:
     """Return whether a failed pod on this node may be deleted now. If so, double the delay before the next one."""
-    backoffs = _backoffs(work)
-    key = (work.found.uid, node, work.found.generation or 0)
-    since, pause = backoffs.get(key, (work.now, 0.0))
-    left = pause - (work.now - since).total_seconds()
+    backoffs = _backoffs(state)
+    key = (state.found.uid, node, state.found.generation or 0)
+    since, pause = backoffs.get(key, (state.now, 0.0))
+    left = pause - (state.now - since).total_seconds()
     if left > 0:
-        requeue(work.plan, left)
+        requeue(state.plan, left)
         return False
-    backoffs[key] = work.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
+    backoffs[key] = state.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
     return True
 
 
-def _plan_pod_writes(work: _ReconcileState, step: Step) -> None:
-    found = work.found
+def _plan_pod_writes(state: _ReconcileState, step: Step) -> None:
+    found = state.found
     regarding = reference_to(DAEMON_SETS, found)
     nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
-    work.plan.writes += create_pods(regarding, [new_pod(found, work.newest.hash, node) for node in nodes], _PODS_GROUP)
-    work.plan.writes += (delete_pod(regarding, pod, _PODS_GROUP) for pod in step.delete[:_BURST])
+    state.plan.writes += create_pods(
+        regarding, [new_pod(found, state.newest.hash, node) for node in nodes], _PODS_GROUP
+    )
+    state.plan.writes += (delete_pod(regarding, pod, _PODS_GROUP) for pod in step.delete[:_BURST])
     if step.create or step.delete:
-        work.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
+        state.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
 
 
-def _write_status(work: _ReconcileState) -> None:
-    found, before = work.found, work.found.status or {}
-    existing = {node.name for node in work.nodes} & work.pods.keys()
-    first = [work.pods[node][0] for node in existing & work.wanted]
+def _write_status(state: _ReconcileState) -> None:
+    found, before = state.found, state.found.status or {}
+    existing = {node.name for node in state.nodes} & state.pods.keys()
+    first = [state.pods[node][0] for node in existing & state.wanted]
     # Check all pods, because a surge update waits for the second pod of a node.
-    waits = {pod.uid: pod.seconds_until_available(found, work.now) for pods in work.pods.values() for pod in pods}
+    waits = {pod.uid: pod.seconds_until_available(found, state.now) for pods in state.pods.values() for pod in pods}
     if later := [wait for wait in waits.values() if wait]:
-        requeue(work.plan, min(later) + 0.01)
+        requeue(state.plan, min(later) + 0.01)
     available = sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,
-        "desiredNumberScheduled": len(work.wanted),
+        "desiredNumberScheduled": len(state.wanted),
         "currentNumberScheduled": len(first),
-        "numberMisscheduled": len(existing - work.wanted),
+        "numberMisscheduled": len(existing - state.wanted),
         "numberReady": sum(pod.ready == "True" for pod in first),
-        "updatedNumberScheduled": sum(is_new(found, pod, work.newest.hash) for pod in first),
+        "updatedNumberScheduled": sum(is_new(found, pod, state.newest.hash) for pod in first),
         "numberAvailable": available,
-        "numberUnavailable": len(work.wanted) - available,
-        "collisionCount": work.newest.collisions,
+        "numberUnavailable": len(state.wanted) - available,
+        "collisionCount": state.newest.collisions,
     }
     if any((before.get(name) or 0) != value for name, value in status.items()):
         if not status["collisionCount"]:
             del status["collisionCount"]  # omitted while zero, as in Kubernetes
-        work.plan.writes.append(
+        state.plan.writes.append(
             patch_status(DAEMON_SETS, found, {"status": status}, group=_STATUS_GROUP, missing_ok=True)
         )
 

@@ -54,7 +54,7 @@ class _ReconcileState:
     collisions: int  # status.collisionCount
     now: datetime
     awaits_old_pods: bool = False
-    revision: str = ""  # the new set's, for the Deployment's annotation
+    revision: str = ""  # the new set's revision, for the Deployment's annotation
     created: str = ""  # the name of the set that the plan creates
     patches: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
 
@@ -86,24 +86,24 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     old = [row for row in sets if new is None or row.uid != new.uid]
     conditions = list(before.get("conditions") or [])
     collisions = int(before.get("collisionCount") or 0)
-    work = _ReconcileState(views, plan, deployment, sets, new, old, conditions, collisions, now)
+    state = _ReconcileState(views, plan, deployment, sets, new, old, conditions, collisions, now)
     if deployment.deleted is not None:
-        _write_status(work, rolling=False)
+        _write_status(state, rolling=False)
         return plan
-    work.conditions = status.pause_conditions(deployment, work.conditions, now)
-    if spec.get("paused") or _was_resized(work):
-        _ensure_new_replica_set(work, create=False)
-        _resize(work)
+    state.conditions = status.with_pause_condition(deployment, state.conditions, now)
+    if spec.get("paused") or _was_resized(state):
+        _ensure_new_replica_set(state, create=False)
+        _resize(state)
         if spec.get("paused"):
-            _prune_old_sets(work)
-        _write_status(work, rolling=False)
-        plan.writes += _patch_writes(work)
+            _prune_old_sets(state)
+        _write_status(state, rolling=False)
+        plan.writes += _patch_writes(state)
         return plan
-    steady = _rolling_update(work) if deployment.rolling else _recreate(work)
-    if steady and work.new is not None and status.is_complete(deployment, _new_status(work)):
-        _prune_old_sets(work)
-    _write_status(work, rolling=True)
-    plan.writes += _patch_writes(work)
+    steady = _rolling_update(state) if deployment.rolling else _recreate(state)
+    if steady and state.new is not None and status.is_complete(deployment, _new_status(state)):
+        _prune_old_sets(state)
+    _write_status(state, rolling=True)
+    plan.writes += _patch_writes(state)
     return plan
 
 
@@ -128,36 +128,36 @@ def _claim_sets(
     return sets, adopting
 
 
-def _was_resized(work: _ReconcileState) -> bool:
+def _was_resized(state: _ReconcileState) -> bool:
     """Whether the number of replicas has changed since the active sets were sized."""
-    return any(_has_stale_size(work.deployment, row) for row in work.sets)
+    return any(_has_stale_size(state.deployment, row) for row in state.sets)
 
 
 def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:
     return row.replicas > 0 and row.annotated_size(DESIRED) not in (None, deployment.replicas)
 
 
-def _resize(work: _ReconcileState) -> None:
+def _resize(state: _ReconcileState) -> None:
     """Fit the sets to the number of replicas, without advancing the rollout."""
-    sizes = rollout.resize(work.deployment, work.new, work.old)
+    sizes = rollout.resize(state.deployment, state.new, state.old)
     if sizes is None:
-        work.plan.report.append("waiting for the status of a set")
+        state.plan.report.append("waiting for the status of a set")
         return
-    for row in work.sets:
+    for row in state.sets:
         # A set that keeps its size must record the new number too, or the rollout would never go on.
-        if row.uid in sizes or _has_stale_size(work.deployment, row):
-            _scale(work, row, sizes.get(row.uid, row.replicas))
+        if row.uid in sizes or _has_stale_size(state.deployment, row):
+            _scale(state, row, sizes.get(row.uid, row.replicas))
 
 
-def _ensure_new_replica_set(work: _ReconcileState, *, create: bool) -> bool:
+def _ensure_new_replica_set(state: _ReconcileState, *, create: bool) -> bool:
     """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
-    deployment, new = work.deployment, work.new
-    revision = min(max((parse_number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
+    deployment, new = state.deployment, state.new
+    revision = min(max((parse_number(row.annotation(REVISION)) for row in state.old), default=0) + 1, NUMBER_MAX)
     if new is None:
         if create:
-            _create_replica_set(work, revision)
+            _create_replica_set(state, revision)
         return False
-    change = rollout.annotations_for(deployment, dict(new.annotations or {}), revision, exists=True)
+    change = rollout.annotation_changes(deployment, dict(new.annotations or {}), revision, exists=True)
     body: Object = {}
     if change:
         body["metadata"] = {"annotations": change}
@@ -165,54 +165,56 @@ def _ensure_new_replica_set(work: _ReconcileState, *, create: bool) -> bool:
     if (new.min_ready or 0) != min_ready:
         body["spec"] = {"minReadySeconds": min_ready}
     if body:
-        _add_patch(work, new, body)
-    work.revision = change.get(REVISION) or new.annotation(REVISION)
-    current = condition(work.conditions, "Progressing")
+        _add_patch(state, new, body)
+    state.revision = change.get(REVISION) or new.annotation(REVISION)
+    current = condition(state.conditions, "Progressing")
     if current is None:
-        _record_progress(work, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
+        _record_progress(state, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
     elif REVISION not in change and _is_creation_unrecorded(deployment, new, current):
-        _record_creation(work, new.name)
+        _record_creation(state, new.name)
     return not body
 
 
 def _is_creation_unrecorded(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
-    """Whether the status that follows the creation of the set was left out or refused. Progressing then still
-    describes the last rollout, and this one would have no deadline. The same write carries the revision."""
+    """Whether the status write after the set's creation was skipped or rejected, as the revision annotation shows.
+    Progressing then still describes the previous rollout, so the new one would have no deadline."""
     if (deployment.spec or {}).get("paused") or new.annotation(HISTORY):
         return False
-    noted = parse_number((deployment.annotations or {}).get(REVISION))
-    return progress.get("reason") == _CREATE_ERROR or 0 < noted < parse_number(new.annotation(REVISION))
+    recorded = parse_number((deployment.annotations or {}).get(REVISION))
+    return progress.get("reason") == _CREATE_ERROR or 0 < recorded < parse_number(new.annotation(REVISION))
 
 
-def _record_creation(work: _ReconcileState, name: str) -> None:
-    _record_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
+def _record_creation(state: _ReconcileState, name: str) -> None:
+    _record_progress(state, "NewReplicaSetCreated", f'Created new replica set "{name}"')
 
 
-def _record_progress(work: _ReconcileState, reason: str, message: str) -> None:
-    if work.deployment.deadline is not None:
-        progress = status.new_condition("Progressing", "True", reason, message, work.now)
-        work.conditions = with_condition(work.conditions, progress)
+def _record_progress(state: _ReconcileState, reason: str, message: str) -> None:
+    if state.deployment.deadline is not None:
+        progress = status.new_condition("Progressing", "True", reason, message, state.now)
+        state.conditions = with_condition(state.conditions, progress)
 
 
-def _create_replica_set(work: _ReconcileState, revision: int) -> None:
+def _create_replica_set(state: _ReconcileState, revision: int) -> None:
     """Plan the creation of the new ReplicaSet. If its name is taken, raise the collision count to get another."""
-    deployment = work.deployment
+    deployment = state.deployment
     spec = deployment.spec or {}
     template = spec.get("template") or {}
-    salt = str(work.collisions) if work.collisions else ""
+    salt = str(state.collisions) if state.collisions else ""
     digest = stable_hash(template_key(template), salt)
     name = f"{deployment.name[: _NAME_MAX - len(digest) - 1].rstrip('.')}-{digest}"
-    if work.views[ReplicaSet].get(deployment.namespace, name) is not None:
-        work.collisions += 1
-        work.plan.report.append(f"{name} already exists with another template")
+    if state.views[ReplicaSet].get(deployment.namespace, name) is not None:
+        state.collisions += 1
+        state.plan.report.append(f"{name} already exists with another template")
         return
     metadata = dict(template.get("metadata") or {})
     labels = {**(metadata.get("labels") or {}), HASH: digest}
     metadata["labels"] = labels
     selector = dict(spec.get("selector") or {})
     selector["matchLabels"] = {**(selector.get("matchLabels") or {}), HASH: digest}
-    size = rollout.new_set_size(deployment, 0, sum(row.replicas for row in work.old))
-    annotations = rollout.annotations_for(deployment, {}, revision, exists=False) | rollout.size_annotations(deployment)
+    size = rollout.new_set_size(deployment, 0, sum(row.replicas for row in state.old))
+    annotations = rollout.annotation_changes(deployment, {}, revision, exists=False) | rollout.size_annotations(
+        deployment
+    )
     set_metadata = {
         "name": name,
         "namespace": deployment.namespace,
@@ -227,151 +229,151 @@ def _create_replica_set(work: _ReconcileState, revision: int) -> None:
         "template": {"metadata": metadata, "spec": template.get("spec") or {}},
     }
     body = with_kind(REPLICA_SETS, metadata=set_metadata, spec=set_spec)
-    scaled = work.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
+    scaled = state.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
     prefix = f'Failed to create new replica set "{name}": '
-    refused = work.event(_CREATE_ERROR, prefix + "{error}", "Warning")
-    work.plan.writes.append(
+    refused = state.event(_CREATE_ERROR, prefix + "{error}", "Warning")
+    state.plan.writes.append(
         Write("create", REPLICA_SETS, deployment.namespace, body=body, on_success=scaled, on_failure=refused)
     )
-    work.revision, work.created = str(revision), name
-    kept = work.conditions
-    _record_creation(work, name)
+    state.revision, state.created = str(revision), name
+    kept = state.conditions
+    _record_creation(state, name)
 
     def failed(error: str) -> list[Write]:
-        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, prefix + error, work.now)
+        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, prefix + error, state.now)
         conditions = with_condition(kept, progress)
         return [] if conditions == kept else [_status_patch(deployment, {"status": {"conditions": conditions}})]
 
     if deployment.deadline is not None:
-        work.plan.failed = failed
+        state.plan.failed = failed
 
 
-def _rolling_update(work: _ReconcileState) -> bool:
+def _rolling_update(state: _ReconcileState) -> bool:
     """One step of a rolling update. Returns whether nothing is left to do."""
-    deployment = work.deployment
-    steady = _ensure_new_replica_set(work, create=True)
-    new = work.new
+    deployment = state.deployment
+    steady = _ensure_new_replica_set(state, create=True)
+    new = state.new
     if new is None:
         return False
     if new.replicas > deployment.replicas:
         size = deployment.replicas
     else:
-        size = rollout.new_set_size(deployment, new.replicas, sum(row.replicas for row in work.sets))
+        size = rollout.new_set_size(deployment, new.replicas, sum(row.replicas for row in state.sets))
     if size != new.replicas:
-        _scale(work, new, size)
+        _scale(state, new, size)
         return False
-    shrunk = rollout.scale_down_old_sets(deployment, new, work.old)
-    for row in work.old:
+    shrunk = rollout.scale_down_old_sets(deployment, new, state.old)
+    for row in state.old:
         if row.uid in shrunk:
-            _scale(work, row, shrunk[row.uid])
+            _scale(state, row, shrunk[row.uid])
     return steady and not shrunk
 
 
-def _recreate(work: _ReconcileState) -> bool:
+def _recreate(state: _ReconcileState) -> bool:
     """One step of the Recreate strategy. Returns whether nothing is left to do."""
-    gone = _old_pods_gone(work)
-    steady = _ensure_new_replica_set(work, create=gone)
-    for row in work.old:
+    gone = _old_pods_gone(state)
+    steady = _ensure_new_replica_set(state, create=gone)
+    for row in state.old:
         if row.replicas > 0:
-            _scale(work, row, 0)
-    if work.new is None or not gone:
+            _scale(state, row, 0)
+    if state.new is None or not gone:
         return False
-    if work.new.replicas != work.deployment.replicas:
-        _scale(work, work.new, work.deployment.replicas)
+    if state.new.replicas != state.deployment.replicas:
+        _scale(state, state.new, state.deployment.replicas)
         return False
     return steady
 
 
-def _old_pods_gone(work: _ReconcileState) -> bool:
+def _old_pods_gone(state: _ReconcileState) -> bool:
     """Check both the sets and the pods: a status omits terminating pods, and the view may lack new ones."""
-    if not all(row.empty for row in work.old):
+    if not all(row.empty for row in state.old):
         return False
-    pods = work.views[Pod]
+    pods = state.views[Pod]
     running = sum(
         pod.phase not in ("Succeeded", "Failed")
-        for row in work.old
+        for row in state.old
         for pod in in_same_namespace(row, pods.controlled_by(row.uid))
     )
     if running:
-        work.plan.report.append(f"waiting for {running} old pods to end")
-        work.awaits_old_pods = True
+        state.plan.report.append(f"waiting for {running} old pods to end")
+        state.awaits_old_pods = True
     return not running
 
 
-def _scale(work: _ReconcileState, row: ReplicaSet, size: int) -> None:
+def _scale(state: _ReconcileState, row: ReplicaSet, size: int) -> None:
     """Plan a set's size and the annotations that record it."""
     body: Object = {}
-    wanted = rollout.size_annotations(work.deployment)
+    wanted = rollout.size_annotations(state.deployment)
     change = {key: value for key, value in wanted.items() if row.annotation(key) != value}
     if change:
         body["metadata"] = {"annotations": change}
     event = None
     if size != row.replicas:
         body["spec"] = {"replicas": size}
-        word = "up" if size > row.replicas else "down"
-        message = f"Scaled {word} replica set {row.name} from {row.replicas} to {size}"
-        event = work.event("ScalingReplicaSet", message)
+        direction = "up" if size > row.replicas else "down"
+        message = f"Scaled {direction} replica set {row.name} from {row.replicas} to {size}"
+        event = state.event("ScalingReplicaSet", message)
     if body:
-        _add_patch(work, row, body, event)
+        _add_patch(state, row, body, event)
 
 
-def _add_patch(work: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
+def _add_patch(state: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
     """Add to the single patch that a set gets in this plan."""
-    _, before, earlier = work.patches.get(row.uid, (row, {}, None))
+    _, before, earlier = state.patches.get(row.uid, (row, {}, None))
     merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
-    notes: dict[str, Any] = {}
+    annotations: dict[str, Any] = {}
     for part in (before, body):
-        notes |= (part.get("metadata") or {}).get("annotations") or {}
-    if notes:
-        merged["metadata"] = {"annotations": notes}
-    work.patches[row.uid] = (row, merged, event or earlier)
+        annotations |= (part.get("metadata") or {}).get("annotations") or {}
+    if annotations:
+        merged["metadata"] = {"annotations": annotations}
+    state.patches[row.uid] = (row, merged, event or earlier)
 
 
-def _patch_writes(work: _ReconcileState) -> list[Write]:
+def _patch_writes(state: _ReconcileState) -> list[Write]:
     """The ReplicaSet patches. Scale-downs go first, so the total stays within the surge whichever write fails."""
     writes = []
-    for row, body, event in work.patches.values():
+    for row, body, event in state.patches.values():
         group = 1 if body.get("spec", {}).get("replicas", 0) > row.replicas else 0
         writes.append(patch_object(REPLICA_SETS, row, body, revision=row.revision, group=group, on_success=event))
     return writes
 
 
-def _prune_old_sets(work: _ReconcileState) -> None:
-    for row in rollout.sets_to_prune(work.deployment, work.old):
-        if row.uid in work.patches:  # a paused Deployment is scaling it up
+def _prune_old_sets(state: _ReconcileState) -> None:
+    for row in rollout.sets_to_prune(state.deployment, state.old):
+        if row.uid in state.patches:  # a paused Deployment is scaling it up
             continue
-        work.plan.writes.append(
+        state.plan.writes.append(
             delete_object(REPLICA_SETS, row, revision=row.revision, propagation="Background", group=1)
         )
 
 
-def _new_status(work: _ReconcileState) -> Object:
-    return status.calculate(work.deployment, work.new, work.sets, work.conditions, work.now)
+def _new_status(state: _ReconcileState) -> Object:
+    return status.calculate(state.deployment, state.new, state.sets, state.conditions, state.now)
 
 
-def _write_status(work: _ReconcileState, *, rolling: bool) -> None:
-    deployment = work.deployment
-    after = _new_status(work)
+def _write_status(state: _ReconcileState, *, rolling: bool) -> None:
+    deployment = state.deployment
+    after = _new_status(state)
     if rolling:
-        new = work.new.name if work.new else work.created
-        work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)
-    if work.awaits_old_pods:  # poll, because no ReplicaSet changes when the last old pod is gone
-        work.plan.requeue_after = _OLD_PODS_PERIOD
+        new = state.new.name if state.new else state.created
+        state.plan.requeue_after = status.set_rollout_conditions(deployment, new, state.sets, after, state.now)
+    if state.awaits_old_pods:  # poll, because no ReplicaSet changes when the last old pod is gone
+        state.plan.requeue_after = _OLD_PODS_PERIOD
     before = deployment.status or {}
     same = (
         all((before.get(field) or 0) == value for field, value in after.items() if field != "conditions")
         and (before.get("conditions") or []) == after["conditions"]
     )
-    if work.collisions != int(before.get("collisionCount") or 0):
-        after["collisionCount"] = work.collisions
+    if state.collisions != int(before.get("collisionCount") or 0):
+        after["collisionCount"] = state.collisions
         same = False
     body: Object = {"status": after}
-    if work.revision and (deployment.annotations or {}).get(REVISION) != work.revision:
+    if state.revision and (deployment.annotations or {}).get(REVISION) != state.revision:
         # Write the annotation with the status, because a write to the object itself would bump the generation.
-        body["metadata"] = {"annotations": {REVISION: work.revision}}
+        body["metadata"] = {"annotations": {REVISION: state.revision}}
         same = False
     if not same:
-        work.plan.writes.append(_status_patch(deployment, body))
+        state.plan.writes.append(_status_patch(deployment, body))
 
 
 def _status_patch(deployment: Deployment, body: Object) -> Write:

@@ -45,8 +45,8 @@ from knarr.controllers.workloads._autoscaler.replicas import (
 )
 from knarr.kits.text.timestamps import format_time
 
-_PERIOD: Final = 15.0  # seconds between two checks
-METRICS_MAX: Final = 100  # each is computed over all pods, and may need a request
+_SYNC_SECONDS: Final = 15.0  # seconds between two checks
+METRICS_MAX: Final = 100  # This bounds the work: each metric covers all pods, and may need a request.
 _TOLERANCE: Final = 0.1
 _BUILT_IN_TARGETS: Final = {
     (each.group, each.kind): each for each in (DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, REPLICATION_CONTROLLERS)
@@ -124,7 +124,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return Plan()
     check = Evaluation(hpa, now, list((hpa.status or {}).get("conditions") or ()))
     plan = _autoscale(views, key, check)
-    plan.requeue_after = float(views.settings.get("autoscaler_seconds", _PERIOD))
+    plan.requeue_after = float(views.settings.get("autoscaler_seconds", _SYNC_SECONDS))
     return plan
 
 
@@ -151,18 +151,18 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
     else:
         found = _propose_replicas(views, key, check, scale)
         metrics = found.statuses
-        past = _history(views, key, current, now)
+        history = _updated_history(views, key, current, now)
         if found.replicas is None:
             check.warn("FailedComputeMetricsReplicas", found.error)
             return check.plan(current, None, metrics, scaled=False)
         why = f"{found.name} above target" if found.replicas > current else "All metrics below target"
-        limited = limit_recommendation(past, spec, current, found.replicas, now)
+        limited = limit_recommendation(history, spec, current, found.replicas, now)
         check.set_condition("AbleToScale", "True", *limited.able)
         check.set_condition("ScalingLimited", str(limited.limited), *limited.limit)
         desired = limited.replicas
     if desired == current:
         return check.plan(current, current, metrics, scaled=False)
-    _history(views, key, current, now).tried = (current, desired, now)
+    _updated_history(views, key, current, now).tried = (current, desired, now)
     return _rescale(check, target, current, desired, metrics, why)
 
 
@@ -195,17 +195,17 @@ def _rescale(check: Evaluation, target: Resource, current: int, desired: int, me
     return plan
 
 
-def _history(views: Views, key: str, current: int, now: datetime) -> History:
+def _updated_history(views: Views, key: str, current: int, now: datetime) -> History:
     """The autoscaler's history. An attempted rescaling is added once it is visible."""
-    past: History = views.memory.setdefault(key, History([Recommendation(current, now)]))
-    if past.tried is not None:
-        before, after, at = past.tried
+    history: History = views.memory.setdefault(key, History([Recommendation(current, now)]))
+    if history.tried is not None:
+        before, after, at = history.tried
         if current == after:
-            past.changes.append(ScaleEvent(after - before, at))
-            past.tried = None
+            history.changes.append(ScaleEvent(after - before, at))
+            history.tried = None
         elif current != before:
-            past.tried = None
-    return past
+            history.tried = None
+    return history
 
 
 def _read_scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
@@ -241,12 +241,12 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
         message = f"an autoscaler may have at most {METRICS_MAX} metrics"
         check.set_condition("ScalingActive", "False", "TooManyMetrics", message)
         return Proposal(None, "", [], message)
-    chosen = f"?labelSelector={quote(selector, safe='')}"
+    query = f"?labelSelector={quote(selector, safe='')}"
     needed = (PODS, POD_METRICS) if any(each["type"] in _RESOURCE_METRICS for each in hpa.spec["metrics"]) else (PODS,)
-    listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in needed))
+    listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + query) for of in needed))
     pods = [] if isinstance(listed, ApiError) else listed["items"]
     current = scale["spec"].get("replicas", 0)
-    _history(views, key, current, check.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
+    _updated_history(views, key, current, check.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
     if others := _overlapping_autoscalers(views, key, hpa):
         message = f"pods by selector {selector} are controlled by multiple HPAs: [{' '.join(others)}]"
         check.warn("AmbiguousSelector", message)
@@ -286,12 +286,12 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
 def _overlapping_autoscalers(views: Views, key: str, hpa: Autoscaler) -> list[str]:
     """The autoscalers, including this one, that share pods; empty if there is only this one."""
     ours = views.memory[key].pods
-    rivals = [
+    overlapping = [
         f"{{{other.name} {other.namespace}}}"
         for other in views[Autoscaler].in_namespace(hpa.namespace)
-        if (past := views.memory.get(f"{other.namespace}/{other.name}")) is not None and past.pods & ours
+        if (history := views.memory.get(f"{other.namespace}/{other.name}")) is not None and history.pods & ours
     ]
-    return rivals if len(rivals) > 1 else []
+    return overlapping if len(overlapping) > 1 else []
 
 
 def _measure_resource(
@@ -307,7 +307,7 @@ def _measure_resource(
     )
     what = f"{resource} {'usage' if percent is None else 'utilization'}"
     try:
-        usage = _usage(measured, resource, container)
+        usage = _parse_usage(measured, resource, container)
         found = calculate_replicas(workload.pods, usage, wanted, workload.desired, workload.tolerance, workload.now)
     except MetricsError as error:
         where = f"{container} container" if container else f"{resource} resource"
@@ -318,10 +318,10 @@ def _measure_resource(
     name = f"{resource} resource"
     if percent is not None:
         name = f"{resource} {'container ' if container else ''}resource utilization (percentage of request)"
-    shown: Object = {"name": resource, "current": _metric_status(resource, found)}
+    status: Object = {"name": resource, "current": _metric_status(resource, found)}
     if container:
-        shown["container"] = container
-    return found.replicas, name, {"type": kind, _SOURCES[kind]: shown}
+        status["container"] = container
+    return found.replicas, name, {"type": kind, _SOURCES[kind]: status}
 
 
 _SOURCES: Final = {
@@ -333,7 +333,7 @@ _SOURCES: Final = {
 }
 
 
-def _usage(measured: Object | ApiError, resource: str, container: str) -> Mapping[str, Usage]:
+def _parse_usage(measured: Object | ApiError, resource: str, container: str) -> Mapping[str, Usage]:
     unable = f"unable to get metrics for resource {resource}: "
     if isinstance(measured, ApiError):
         why = measured.message

@@ -37,8 +37,8 @@ from knarr.kits.text.timestamps import time_or_none
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
 # A reconcile of a large Job reads all its pods, so it may create one new pod per this many existing pods.
 _PODS_PER_CREATION: Final = 20
-# The delay until the next reconcile: one second per this many pods, because with thousands of pods some end all the
-# time. A reconcile takes a tenth of that.
+# A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
+# takes about a tenth of that delay.
 _PODS_PER_SECOND: Final = 20_000
 _SMALL_JOB_PODS: Final = 100  # up to this many pods, each change leads to a reconcile
 _REREAD_SECONDS: Final = 1.0  # seconds until more pods with restarts are read
@@ -135,7 +135,7 @@ def _patch_pod(pod: Pod, body: Object) -> Write:
 
 
 def _finish_condition(state: JobState, plan: Plan, restarted: bool) -> FinishCondition | None:
-    """Why the Job ends early. An earlier decision stays. restarted: its containers have restarted too often."""
+    """Decide whether the Job ends early. A recorded decision is final. `restarted` means too many restarts."""
     spec = state.spec
     for each in state.status.get("conditions") or ():
         if each["type"] in ("SuccessCriteriaMet", "FailureTarget") and each["status"] == "True":
@@ -173,7 +173,7 @@ def _exceeds_restart_limit(views: Views, state: JobState, plan: Plan, restarts: 
     """Whether containers that are restarted in place have failed too often."""
     if ((state.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
-    if restarts.reach_limit(max(state.spec.get("backoffLimit", 6), 1), state.pods, views):
+    if restarts.have_reached_limit(max(state.spec.get("backoffLimit", 6), 1), state.pods, views):
         return True
     if not restarts.complete:
         requeue(plan, _REREAD_SECONDS)
@@ -214,8 +214,8 @@ def _scale_pods(state: JobState, plan: Plan, counts: PodCounts, pause: float) ->
     if pause:
         requeue(plan, pause)
         return counts
-    made = _create_pods(state, plan, min(missing, _burst_limit(state), pods_per_plan_max(spec.get("template"))))
-    return PodCounts(counts.active + made, counts.ready, counts.terminating)
+    created = _create_pods(state, plan, min(missing, _burst_limit(state), pods_per_plan_max(spec.get("template"))))
+    return PodCounts(counts.active + created, counts.ready, counts.terminating)
 
 
 def _burst_limit(state: JobState) -> int:
@@ -225,16 +225,16 @@ def _burst_limit(state: JobState) -> int:
 def _surplus_pods(state: JobState, too_many: int) -> list[Pod]:
     """The active pods to delete: those whose index is invalid or has another pod, and the surplus."""
     own = {pod.number for pod in state.active if state.has_valid_index(pod)}
-    doubled = state.indexed and len(own) < len(state.active)
-    if too_many <= 0 and not doubled:
+    has_duplicates = state.indexed and len(own) < len(state.active)
+    if too_many <= 0 and not has_duplicates:
         return []
-    going: list[Pod] = []
+    duplicates: list[Pod] = []
     staying = sorted(state.active, key=lambda pod: deletion_order(state.detail(pod)))
-    if doubled:
+    if has_duplicates:
         last = {pod.number: pod for pod in staying if state.has_valid_index(pod)}
-        going = [pod for pod in staying if last.get(pod.number) is not pod]
+        duplicates = [pod for pod in staying if last.get(pod.number) is not pod]
         staying = [pod for pod in staying if last.get(pod.number) is pod]
-    return going + staying[: max(0, too_many - len(going))]
+    return duplicates + staying[: max(0, too_many - len(duplicates))]
 
 
 def _create_pods(state: JobState, plan: Plan, missing: int) -> int:
@@ -242,7 +242,7 @@ def _create_pods(state: JobState, plan: Plan, missing: int) -> int:
     builder = PodBuilder(state.job)
     if state.indexed:
         bodies = [
-            builder.pod(index, None if state.index_limit is None else _failures_before(state, index))
+            builder.pod(index, None if state.index_limit is None else _inherited_failures(state, index))
             for index in _indexes_to_start(state, plan, missing)
         ]
     else:
@@ -272,7 +272,7 @@ def _index_backoff(state: JobState, index: int) -> float:
     return backoff.remaining_delay(sum(state.index_failures(pod)) + 1, state.ended_at(pod), state.now)
 
 
-def _failures_before(state: JobState, index: int) -> tuple[int, int]:
+def _inherited_failures(state: JobState, index: int) -> tuple[int, int]:
     """The counts that a new pod takes over from the one that it replaces."""
     before = state.replaced.get(index)
     if before is None:

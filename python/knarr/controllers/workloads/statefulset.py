@@ -34,7 +34,7 @@ from knarr.controllers.workloads._statefulset.pods import (
     Member,
     Pod,
     StatefulSet,
-    has_identity,
+    has_identity_label,
     identity_labels,
     members,
     new_pod,
@@ -70,20 +70,20 @@ class _ReconcileState:
             pod is None or pod.deleted is not None or pod.phase != "Running" or self.seconds_until_available(pod) != 0.0
         )
 
-    def event(self, word: str, member: Member, error: str = "") -> Event:
-        """The event for a pod operation. `word` is create, update or delete."""
+    def event(self, action: str, member: Member, error: str = "") -> Event:
+        """The event for a pod operation. `action` is create, update or delete."""
         found = self.found
         regarding = reference_to(STATEFUL_SETS, found)
-        what = f"{word} Pod {member.name} in StatefulSet {found.name}"
+        what = f"{action} Pod {member.name} in StatefulSet {found.name}"
         if error:
-            return Event(regarding, f"Failed{word.title()}", f"{what} failed error: {error}", "Warning")
-        return Event(regarding, f"Successful{word.title()}", f"{what} successful")
+            return Event(regarding, f"Failed{action.title()}", f"{what} failed error: {error}", "Warning")
+        return Event(regarding, f"Successful{action.title()}", f"{what} successful")
 
     def add_pod_write(
         self, verb: Literal["create", "delete", "patch"], member: Member, group: int, body: Any = None
     ) -> None:
         """Adds a write to a pod, with its events."""
-        word = "update" if verb == "patch" else verb
+        action = "update" if verb == "patch" else verb
         self.plan.writes.append(
             Write(
                 verb,
@@ -94,8 +94,8 @@ class _ReconcileState:
                 uid=member.pod.uid if member.pod else "",
                 group=group,
                 missing_ok=verb == "delete",
-                on_success=self.event(word, member),
-                on_failure=self.event(word, member, "{error}"),
+                on_success=self.event(action, member),
+                on_failure=self.event(action, member, "{error}"),
             )
         )
 
@@ -112,199 +112,203 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if (warning := claims.limit_warning(found)) is not None:
         return Plan(events=[warning])
-    work = _ReconcileState(views, plan, found, now)
-    pods = _claim_pods(work)
+    state = _ReconcileState(views, plan, found, now)
+    pods = _claim_pods(state)
     if found.deleted is not None:
         status = found.status or {}
         current, update = status.get("currentRevision") or "", status.get("updateRevision") or ""
-        work.kept, work.condemned = members(found, pods, current, update)
-        _write_status(work, current, LatestRevision(update, "", int(status.get("collisionCount") or 0)))
+        state.kept, state.condemned = members(found, pods, current, update)
+        _write_status(state, current, LatestRevision(update, "", int(status.get("collisionCount") or 0)))
         return plan
     revisions = _revisions.claim_revisions(views, plan, STATEFUL_SETS, found)
     newest = _revisions.ensure_latest_revision(views, plan, STATEFUL_SETS, found, revisions, _HASH)
-    work.templates = {row.name: row.template for row in revisions} | {newest.name: found.spec_field("template")}
+    state.templates = {row.name: row.template for row in revisions} | {newest.name: found.spec_field("template")}
     current = (found.status or {}).get("currentRevision") or ""
-    if not work.templates.get(current):
+    if not state.templates.get(current):
         current = newest.name
-    work.kept, work.condemned = members(found, pods, current, newest.name)
-    work.creations_left = min(
-        pods_per_plan_max(work.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name}
+    state.kept, state.condemned = members(found, pods, current, newest.name)
+    state.creations_left = min(
+        pods_per_plan_max(state.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name}
     )
-    _protect_claims(work)
-    if _ensure_pods(work) and _scale_down(work):
-        _rolling_update(work, newest.name)
-    plan.writes += (write for writes in work.owners.values() for write in writes)
-    _write_status(work, current, newest)
-    live = {current, newest.name, *(member.template for member in (*work.kept, *work.condemned))}
+    _protect_claims(state)
+    if _ensure_pods(state) and _scale_down(state):
+        _rolling_update(state, newest.name)
+    plan.writes += (write for writes in state.owners.values() for write in writes)
+    _write_status(state, current, newest)
+    live = {current, newest.name, *(member.template for member in (*state.kept, *state.condemned))}
     plan.writes += _revisions.prune_history(found, [row for row in revisions if row.name not in live], (), _FIRST)
     return plan
 
 
-def _claim_pods(work: _ReconcileState) -> list[Pod]:
+def _claim_pods(state: _ReconcileState) -> list[Pod]:
     """The set's pods: those with its labels and a matching name. Others are released."""
-    found, lens = work.found, work.views[Pod]
+    found, lens = state.found, state.views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
     for pod in in_same_namespace(found, lens.controlled_by(found.uid)):
         if pod.uid not in strays and ordinal_of(found, pod.name) is not None:
             pods.append(pod)
         elif found.deleted is None:
-            work.plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
+            state.plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
     if found.deleted is None:
         orphans = lens.orphans(found.selector, found.namespace)
-        fitting = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod.name) is not None)
-        for pod in confirm_adoptable(work.views, STATEFUL_SETS, found, fitting):
-            work.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
+        matching = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod.name) is not None)
+        for pod in confirm_adoptable(state.views, STATEFUL_SETS, found, matching):
+            state.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
             pods.append(pod)
     return pods
 
 
-def _protect_claims(work: _ReconcileState) -> None:
+def _protect_claims(state: _ReconcileState) -> None:
     """Remove the owner references of claims that must be retained, even while an ordered set waits for a pod."""
-    views, found = work.views, work.found
+    views, found = state.views, state.found
     if not found.claims:
         return
-    for member in claims.wrongly_owned(views, found):
-        work.owners[member.name] = claims.remove_stale_owners(views, found, member, True, _FIRST)
-    for condemned, some in ((False, work.kept), (True, work.condemned)):
+    for member in claims.members_with_stale_owners(views, found):
+        state.owners[member.name] = claims.remove_stale_owners(views, found, member, True, _FIRST)
+    for condemned, some in ((False, state.kept), (True, state.condemned)):
         for member in some:
-            work.owners[member.name] = claims.remove_stale_owners(views, found, member, condemned, _FIRST)
+            state.owners[member.name] = claims.remove_stale_owners(views, found, member, condemned, _FIRST)
 
 
-def _ensure_pods(work: _ReconcileState) -> bool:
+def _ensure_pods(state: _ReconcileState) -> bool:
     """Create or update the desired pods. Returns False if the set must wait for a pod, or has more to create."""
-    found = work.found
+    found = state.found
     missing: list[Member] = []
-    for member in work.kept:
+    for member in state.kept:
         pod = member.pod
         if pod is None:
-            if _may_create(work, member):
-                _apply_retention(work, member, condemned=False)
+            if _may_create(state, member):
+                _apply_retention(state, member, condemned=False)
                 missing.append(member)
         elif pod.ended:
             if pod.deleted is None:
-                work.delete(member)
+                state.delete(member)
         else:
-            _repair_pod(work, member, pod)
-            if not found.ordered or not work.is_unavailable(member):
+            _repair_pod(state, member, pod)
+            if not found.ordered or not state.is_unavailable(member):
                 continue
-            work.plan.report.append(f"waiting for {member.name} to be available")
+            state.plan.report.append(f"waiting for {member.name} to be available")
         if found.ordered:
-            _create_pods(work, missing)
+            _create_pods(state, missing)
             return False
-    _create_pods(work, missing)
-    return len(missing) <= work.creations_left
+    _create_pods(state, missing)
+    return len(missing) <= state.creations_left
 
 
-def _may_create(work: _ReconcileState, member: Member) -> bool:
-    claim = claims.find_terminating(work.views, work.found, member)
+def _may_create(state: _ReconcileState, member: Member) -> bool:
+    claim = claims.find_terminating(state.views, state.found, member)
     if claim is None:
         return True
     if claim.deleted:
-        work.plan.events.append(work.event("create", member, f"pvc {claim.name} is being deleted"))
-    work.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
+        state.plan.events.append(state.event("create", member, f"pvc {claim.name} is being deleted"))
+    state.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
     # Poll, because a claim without the set's labels wakes no key. The delay doubles, which also limits the events.
-    waited = (work.now - (time_or_none(claim.deleted) or work.now)).total_seconds()
-    requeue(work.plan, min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
+    waited = (state.now - (time_or_none(claim.deleted) or state.now)).total_seconds()
+    requeue(state.plan, min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
     return False
 
 
-def _repair_pod(work: _ReconcileState, member: Member, pod: Pod) -> None:
+def _repair_pod(state: _ReconcileState, member: Member, pod: Pod) -> None:
     """Restore a pod's missing claims, their owner references, and its identity labels."""
     if (
         pod.phase == "Pending"
-        and work.creations_left
-        and (new := claims.create_missing(work.views, work.found, member, _FIRST))
+        and state.creations_left
+        and (new := claims.create_missing(state.views, state.found, member, _FIRST))
     ):
-        work.plan.writes += new
-        work.creations_left -= 1
-        if not work.creations_left:  # poll: a claim without the set's labels wakes no key
-            requeue(work.plan, _CLAIM_PAUSE_MIN)
-    _apply_retention(work, member, condemned=False)
-    if not has_identity(pod):
-        work.add_pod_write("patch", member, _FIRST, {"metadata": {"labels": identity_labels(member)}})
+        state.plan.writes += new
+        state.creations_left -= 1
+        if not state.creations_left:  # poll: a claim without the set's labels wakes no key
+            requeue(state.plan, _CLAIM_PAUSE_MIN)
+    _apply_retention(state, member, condemned=False)
+    if not has_identity_label(pod):
+        state.add_pod_write("patch", member, _FIRST, {"metadata": {"labels": identity_labels(member)}})
 
 
-def _apply_retention(work: _ReconcileState, member: Member, *, condemned: bool) -> None:
+def _apply_retention(state: _ReconcileState, member: Member, *, condemned: bool) -> None:
     """Applies the retention policy to a member's claims. A conflict is not reported again while the pod runs."""
-    views, found = work.views, work.found
+    views, found = state.views, state.found
     if not found.claims:
         return
-    writes = work.owners[member.name] = claims.apply_retention(views, found, member, condemned, _FIRST)
+    writes = state.owners[member.name] = claims.apply_retention(views, found, member, condemned, _FIRST)
     if writes:
         claims.confirm_unchanged(views, found)
     if writes or member.pod is None or member.pod.phase == "Pending":
-        work.plan.events += claims.conflict_warnings(views, found, member)
+        state.plan.events += claims.conflict_warnings(views, found, member)
 
 
-def _create_pods(work: _ReconcileState, missing: Sequence[Member]) -> None:
+def _create_pods(state: _ReconcileState, missing: Sequence[Member]) -> None:
     """Create pods in growing batches, each after its claims. A failure ends the plan, so a pod goes last if its name is
     taken or a quota may refuse its claims."""
-    views, found = work.views, work.found
+    views, found = state.views, state.found
 
     def obstacles(member: Member) -> tuple[bool, bool]:
         return views[Pod].get(found.namespace, member.name) is not None, not claims.all_exist(views, found, member)
 
-    chosen = sorted(missing, key=obstacles)[: work.creations_left]
+    chosen = sorted(missing, key=obstacles)[: state.creations_left]
     batches = zip(slow_start(len(chosen)), chosen, strict=True)
     for _, pairs in groupby(batches, key=lambda pair: pair[0]):
         batch = [member for _, member in pairs]
-        if new := [write for member in batch for write in claims.create_missing(views, found, member, work.group)]:
-            work.plan.writes += new
-            work.group += 1
+        if new := [write for member in batch for write in claims.create_missing(views, found, member, state.group)]:
+            state.plan.writes += new
+            state.group += 1
         for member in batch:
-            work.add_pod_write("create", member, work.group, new_pod(found, member, work.templates[member.template]))
-        work.group += 1
+            state.add_pod_write("create", member, state.group, new_pod(found, member, state.templates[member.template]))
+        state.group += 1
 
 
-def _scale_down(work: _ReconcileState) -> bool:
+def _scale_down(state: _ReconcileState) -> bool:
     """Delete pods beyond the last ordinal. Returns False if an ordered set must wait for one of them."""
-    found = work.found
-    for member in work.condemned:
-        _apply_retention(work, member, condemned=True)
+    found = state.found
+    for member in state.condemned:
+        _apply_retention(state, member, condemned=True)
     # While a pod is unavailable, an ordered set deletes an unavailable pod only if it has the lowest such ordinal.
-    first_unavailable = next((one for one in (*work.kept, *reversed(work.condemned)) if work.is_unavailable(one)), None)
-    for member in work.condemned:
-        leaves = member.pod is not None and member.pod.deleted is not None
-        if not leaves and (not found.ordered or not work.is_unavailable(member) or member is first_unavailable):
-            if claims.deleted_with_pods(found):
-                claims.confirm_unchanged(work.views, found)
-            work.delete(member)
+    first_unavailable = next(
+        (one for one in (*state.kept, *reversed(state.condemned)) if state.is_unavailable(one)), None
+    )
+    for member in state.condemned:
+        is_terminating = member.pod is not None and member.pod.deleted is not None
+        if not is_terminating and (
+            not found.ordered or not state.is_unavailable(member) or member is first_unavailable
+        ):
+            if claims.are_deleted_on_scale_down(found):
+                claims.confirm_unchanged(state.views, found)
+            state.delete(member)
         elif found.ordered:
-            work.plan.report.append(f"waiting for {member.name}")
+            state.plan.report.append(f"waiting for {member.name}")
         if found.ordered:
             return False
     return True
 
 
-def _rolling_update(work: _ReconcileState, update: str) -> None:
+def _rolling_update(state: _ReconcileState, update: str) -> None:
     """Delete the last pod with an old template; the next reconcile creates it again."""
-    found = work.found
-    if not found.rolling or len(work.kept) < found.replicas:
+    found = state.found
+    if not found.rolling or len(state.kept) < found.replicas:
         return
-    for member in reversed(work.kept[found.partition or 0 :]):
+    for member in reversed(state.kept[found.partition or 0 :]):
         pod = member.pod
         if pod is None or pod.ended:
             return
         if member.template != update and pod.deleted is None:
-            work.delete(member)
-            work.replaced = member
+            state.delete(member)
+            state.replaced = member
             return
-        if work.is_unavailable(member):
-            work.plan.report.append(f"waiting for {member.name} to be available")
+        if state.is_unavailable(member):
+            state.plan.report.append(f"waiting for {member.name} to be available")
             return
 
 
-def _write_status(work: _ReconcileState, current: str, newest: LatestRevision) -> None:
+def _write_status(state: _ReconcileState, current: str, newest: LatestRevision) -> None:
     """Plan the status write. current: the revision before the running update, if there is one."""
-    found, before = work.found, work.found.status or {}
-    pods = [(member, member.pod) for member in (*work.kept, *work.condemned) if member.pod is not None]
+    found, before = state.found, state.found.status or {}
+    pods = [(member, member.pod) for member in (*state.kept, *state.condemned) if member.pod is not None]
     ready = [pod for _, pod in pods if pod.phase == "Running" and pod.ready == "True"]
-    waits = [work.seconds_until_available(pod) for pod in ready]
+    waits = [state.seconds_until_available(pod) for pod in ready]
     if later := [wait for wait in waits if wait]:
-        requeue(work.plan, min(later) + 0.01)
+        requeue(state.plan, min(later) + 0.01)
     # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
-    staying = [member.template for member, pod in pods if pod.deleted is None and member is not work.replaced]
+    staying = [member.template for member, pod in pods if pod.deleted is None and member is not state.replaced]
     status: Object = {
         "observedGeneration": found.generation or 0,
         "replicas": len(pods),
@@ -320,7 +324,7 @@ def _write_status(work: _ReconcileState, current: str, newest: LatestRevision) -
     if counts == {found.replicas}:
         status |= {"currentReplicas": status["updatedReplicas"], "currentRevision": newest.name}
     if any((before.get(name) or type(value)()) != value for name, value in status.items()):
-        work.plan.writes.append(patch_status(STATEFUL_SETS, found, {"status": status}, group=_STATUS, missing_ok=True))
+        state.plan.writes.append(patch_status(STATEFUL_SETS, found, {"status": status}, group=_STATUS, missing_ok=True))
 
 
 CONTROLLER = Controller(

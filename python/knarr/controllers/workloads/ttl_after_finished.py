@@ -17,7 +17,7 @@ from knarr.kits.text.timestamps import time_or_none
 
 class FinishedJob(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    keep: Annotated[int | None, "spec.ttlSecondsAfterFinished"]
+    ttl_seconds: Annotated[int | None, "spec.ttlSecondsAfterFinished"]
     complete: Annotated[str | None, "status.conditions[type=Complete].status"]
     completed: Annotated[str | None, "status.conditions[type=Complete].lastTransitionTime"]
     failed: Annotated[str | None, "status.conditions[type=Failed].status"]
@@ -28,13 +28,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a Job."""
     plan = Plan()
     job = views[FinishedJob].get(*split(key))
-    if job is None or job.deleted is not None or job.keep is None:
+    if job is None or job.deleted is not None or job.ttl_seconds is None:
         return plan
-    ends = [time for is_so, time in ((job.complete, job.completed), (job.failed, job.failed_at)) if is_so == "True"]
+    ends = [time for status, time in ((job.complete, job.completed), (job.failed, job.failed_at)) if status == "True"]
     end = time_or_none(ends[0]) if ends else None
     if end is None:
         return plan
-    left = (end + timedelta(seconds=job.keep) - now).total_seconds()
+    left = (end + timedelta(seconds=job.ttl_seconds) - now).total_seconds()
     if left > 0:
         plan.requeue_after = left
     else:

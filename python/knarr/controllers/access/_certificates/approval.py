@@ -22,7 +22,7 @@ _MESSAGES: Final = {
 
 
 def condition(views: Views, spec: Object) -> Object | None:
-    """The condition Approved, without times; None if the request does not qualify. Raises ApiError."""
+    """Build the Approved condition, without timestamps; None if the request does not qualify. Raises ApiError."""
     try:
         for_itself = signers.common_name(spec) == spec.get("username")
     except signers.Rejected:

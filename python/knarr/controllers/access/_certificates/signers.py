@@ -27,7 +27,7 @@ _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins 
 _SIGNATURE, _ENCIPHERMENT = "digital signature", "key encipherment"
 _CLIENT_AUTH, _SERVER_AUTH = "client auth", "server auth"
 _LIFETIME_MIN, _LIFETIME_MAX = timedelta(minutes=10), timedelta(days=LEAF_DAYS)
-_SHORT_LIFETIME: Final = timedelta(hours=8)  # below this, backdating does not count as part of the lifetime
+_SHORT_LIFETIME: Final = timedelta(hours=8)  # Shorter lifetimes are not reduced to make up for backdating.
 _NAME_KINDS: Final[dict[type, str]] = {
     x509.DNSName: "DNS",
     x509.RFC822Name: "Email",
@@ -95,7 +95,7 @@ def common_name(spec: Object) -> str:
 def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], CertificatePublicKeyTypes]:
     try:
         request = load_single_request(base64.b64decode(spec["request"]))
-        subject, names, public_key = _subject(request), _alternative_names(request), request.public_key()
+        subject, names, public_key = _filtered_subject(request), _alternative_names(request), request.public_key()
         if not request.is_signature_valid:
             raise Rejected("unable to verify certificate request signature")
     except _PARSE_ERRORS as error:
@@ -107,7 +107,7 @@ def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], Cer
     return subject, names, public_key
 
 
-def _subject(request: x509.CertificateSigningRequest) -> x509.Name:
+def _filtered_subject(request: x509.CertificateSigningRequest) -> x509.Name:
     """The subject with only the attributes that Go parses, because kubectl showed the approver no others."""
     find = request.subject.get_attributes_for_oid
     if len(find(NameOID.COMMON_NAME)) > 1:  # parsers disagree about which common name is the user

@@ -56,7 +56,7 @@ def measure(views: Views, kind: str, source: Object, workload: Workload) -> tupl
 def _measure_pods(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
     name = source["metric"]["name"]
     try:
-        values = _custom_values(views, workload.namespace, "pods/*", source["metric"], workload.selector)
+        values = _fetch_custom_values(views, workload.namespace, "pods/*", source["metric"], workload.selector)
         if not values:
             raise MetricsError("no metrics returned from custom metrics API")
     except MetricsError as error:
@@ -73,7 +73,7 @@ def _measure_object(views: Views, source: Object, workload: Workload) -> tuple[i
     if target["type"] not in ("Value", "AverageValue") or ("averageValue" if per_pod else "value") not in target:
         raise MetricsError("invalid object metric source: neither a value target nor an average value target was set")
     try:
-        values = _custom_values(views, workload.namespace, _object_path(views, about), metric)
+        values = _fetch_custom_values(views, workload.namespace, _object_path(views, about), metric)
         if len(values) != 1:
             count = f"the custom metrics API server returned {len(values)} results when we asked for exactly one"
             raise MetricsError(_FETCH_FAILED + count)
@@ -111,7 +111,7 @@ def _measure_external(views: Views, source: Object, workload: Workload) -> tuple
     total = sum(value for _, value in values)
     if "averageValue" in source["target"]:
         return _replicas_for_average(total, source, workload)
-    return _replicas_for_value(total, source["target"], workload, _external_name(metric))
+    return _replicas_for_value(total, source["target"], workload, _describe_external_metric(metric))
 
 
 _MEASURES: Final[dict[str, Callable[[Views, Object, Workload], tuple[int, str, Object]]]] = {
@@ -138,11 +138,11 @@ def _replicas_for_value(value: int, target: Object, workload: Workload, name: st
 
 
 def _replicas_for_average(value: int, source: Object, workload: Workload) -> tuple[int, str, Object]:
-    """A target of the type AverageValue: as many pods as it takes to share the value."""
+    """For an AverageValue target: the value divided by the target, rounded up."""
     target, actual = Quantity(source["target"]["averageValue"]).milli, workload.actual
     replicas = actual if actual and workload.tolerance.covers(value / (target * actual)) else -(-value // target)
     average = Quantity.from_milli(-(-value // max(actual, 1)))
-    return replicas, _external_name(source["metric"]), {"averageValue": str(average)}
+    return replicas, _describe_external_metric(source["metric"]), {"averageValue": str(average)}
 
 
 def _is_ready(pod: Object) -> bool:
@@ -150,7 +150,7 @@ def _is_ready(pod: Object) -> bool:
     return bool(pod["status"].get("phase") == "Running" and ready == "True")
 
 
-def _custom_values(
+def _fetch_custom_values(
     views: Views, namespace: str, subject: str, metric: Object, selector: str = ""
 ) -> list[tuple[str, int]]:
     """Read a custom metric from the adapter's preferred API version."""
@@ -196,7 +196,7 @@ def _parse_metric_values(response: Object | ApiError, api: str, resource: str) -
         raise MetricsError(f"{unable}malformed response: {error!r}") from None
 
 
-def _external_name(metric: Object) -> str:
+def _describe_external_metric(metric: Object) -> str:
     return f"external metric {metric['name']}({_format_selector(metric.get('selector'))})"
 
 

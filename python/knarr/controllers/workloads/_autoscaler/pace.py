@@ -27,7 +27,7 @@ _DOWN_LIMIT: Final = ("ScaleDownLimit", "the desired replica count is decreasing
 class ScaleEvent(NamedTuple):
     """A past change of the replica count."""
 
-    by: int  # the number of pods, negative for fewer
+    delta: int  # negative for a scale-down
     at: datetime
 
 
@@ -54,7 +54,7 @@ class LimitedRecommendation(NamedTuple):
 
 
 def limit_recommendation(
-    past: History, spec: Object, current: int, wanted: int, now: datetime
+    history: History, spec: Object, current: int, wanted: int, now: datetime
 ) -> LimitedRecommendation:
     """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
@@ -63,12 +63,12 @@ def limit_recommendation(
     window_down = down.get("stabilizationWindowSeconds")
     window_down = _WINDOW_SECONDS if window_down is None else window_down
     if behavior:
-        stabilized = _stabilize(past, current, wanted, now, window_up, window_down)
+        stabilized = _stabilize(history, current, wanted, now, window_up, window_down)
     else:
-        stabilized = _highest_recommendation(past, wanted, now)
-    past.recommended.append(Recommendation(wanted, now))
+        stabilized = _highest_recommendation(history, wanted, now)
+    history.recommended.append(Recommendation(wanted, now))
     oldest = now - timedelta(seconds=max(window_up, window_down))
-    past.recommended = [one for one in past.recommended if one.at >= oldest]
+    history.recommended = [one for one in history.recommended if one.at >= oldest]
     if stabilized == wanted:
         able = ("ReadyForNewScale", "recommended size matches current size")
     elif behavior and wanted >= current:
@@ -83,22 +83,22 @@ def limit_recommendation(
         )
     low, high = spec.get("minReplicas", 1), spec["maxReplicas"]
     if behavior:
-        replicas, limit = _apply_behavior(past, up, down, current, stabilized, low, high, now)
+        replicas, limit = _apply_behavior(history, up, down, current, stabilized, low, high, now)
     else:
         replicas, limit = _apply_default_limits(current, stabilized, low, high)
     return LimitedRecommendation(replicas, able, replicas != stabilized, limit)
 
 
-def _highest_recommendation(past: History, wanted: int, now: datetime) -> int:
+def _highest_recommendation(history: History, wanted: int, now: datetime) -> int:
     oldest = now - timedelta(seconds=_WINDOW_SECONDS)
-    return max([wanted, *(one.replicas for one in past.recommended if one.at >= oldest)])
+    return max([wanted, *(one.replicas for one in history.recommended if one.at >= oldest)])
 
 
-def _stabilize(past: History, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
+def _stabilize(history: History, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
     """Clamp `current` between the scale-up window's lowest recommendation and the scale-down window's highest."""
     after_up, after_down = (now - timedelta(seconds=window) for window in (window_up, window_down))
-    lowest = min([wanted, *(one.replicas for one in past.recommended if one.at > after_up)])
-    highest = max([wanted, *(one.replicas for one in past.recommended if one.at > after_down)])
+    lowest = min([wanted, *(one.replicas for one in history.recommended if one.at > after_up)])
+    highest = max([wanted, *(one.replicas for one in history.recommended if one.at > after_down)])
     return min(max(current, lowest), highest)
 
 
@@ -112,16 +112,16 @@ def _apply_default_limits(current: int, wanted: int, low: int, high: int) -> tup
 
 
 def _apply_behavior(
-    past: History, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
+    history: History, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
 ) -> tuple[int, tuple[str, str]]:
     longest = max((policy["periodSeconds"] for rules in (up, down) for policy in rules["policies"]), default=0)
-    past.changes = [change for change in past.changes if change.at > now - timedelta(seconds=longest)]
+    history.changes = [change for change in history.changes if change.at > now - timedelta(seconds=longest)]
     if wanted > current:
-        limit = max(current, _policy_limit(past.changes, up, current, now, 1))
+        limit = max(current, _policy_limit(history.changes, up, current, now, 1))
         if wanted > min(high, limit):
             return min(high, limit), _UP_LIMIT if high > limit else _TOO_MANY
     elif wanted < current:
-        limit = min(current, _policy_limit(past.changes, down, current, now, -1))
+        limit = min(current, _policy_limit(history.changes, down, current, now, -1))
         if wanted < max(low, limit):
             return max(low, limit), _DOWN_LIMIT if low < limit else _TOO_FEW
     return wanted, _WITHIN_RANGE
@@ -134,7 +134,7 @@ def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, no
     limits: list[int] = []
     for policy in rules["policies"]:
         after = now - timedelta(seconds=policy["periodSeconds"])
-        before = current - sum(change.by for change in changes if change.at > after)
+        before = current - sum(change.delta for change in changes if change.at > after)
         if policy["type"] == "Pods":
             limits.append(before + direction * policy["value"])
         elif direction > 0:

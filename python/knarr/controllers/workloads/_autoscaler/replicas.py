@@ -24,7 +24,7 @@ from knarr.values import duration_seconds
 
 # during this time after its start, a pod's CPU counts only while it is ready
 _CPU_INITIALIZATION: Final = timedelta(minutes=5)
-_READINESS_DELAY: Final = timedelta(seconds=30)  # a pod unready since this soon after its start was never ready
+_READINESS_DELAY: Final = timedelta(seconds=30)  # A pod that turned unready this early counts as never ready.
 
 
 class MetricsError(Exception):
@@ -82,7 +82,7 @@ def usage_by_pod(metrics: Iterable[Object], resource: str, container: str) -> di
 
 
 def _parse_duration(text: str) -> timedelta:
-    """Go's format: `1m0s`, `500ms`. 0 for anything else."""
+    """Parse a Go duration such as `1m0s`. Invalid text gives 0."""
     try:
         return timedelta(seconds=duration_seconds(text))
     except (ValueError, OverflowError):
@@ -91,48 +91,48 @@ def _parse_duration(text: str) -> timedelta:
 
 def calculate_replicas(
     pods: Sequence[Object],
-    given: Mapping[str, Usage],
-    wanted: MetricTarget,
+    usages: Mapping[str, Usage],
+    target: MetricTarget,
     current: int,
     tolerance: Tolerance,
     now: datetime,
 ) -> Decision:
-    """Calculate the replicas from the target's pods and their usage (`given`). Raises MetricsError."""
+    """Calculate the replicas from the target's pods and their usage. Raises MetricsError."""
     if not pods:
         raise MetricsError("no pods returned by selector while calculating replica count")
-    ready, starting, missing, counted = _group_pods(pods, given, wanted.resource, now)
+    ready, starting, missing, counted = _group_pods(pods, usages, target.resource, now)
     if not counted:
         raise MetricsError("did not receive metrics for targeted pods (pods might be unready)")
-    requests = {} if wanted.percent is None else requests_of(pods, wanted.resource, wanted.container)
-    ratio, average, percent = _usage_ratio(counted, requests, wanted)
+    requests = {} if target.percent is None else requests_of(pods, target.resource, target.container)
+    ratio, average, percent = _usage_ratio(counted, requests, target)
 
-    def answer(replicas: int) -> Decision:
+    def decide(replicas: int) -> Decision:
         return Decision(replicas, average, percent)
 
     damped = bool(starting) and ratio > 1.0
     if not damped and not missing:
-        return answer(current if tolerance.covers(ratio) else math.ceil(ratio * ready))
+        return decide(current if tolerance.covers(ratio) else math.ceil(ratio * ready))
     if ratio < 1.0:
-        counted |= {name: _assumed_usage(requests, name, wanted) for name in missing}
+        counted |= {name: _assumed_usage(requests, name, target) for name in missing}
     elif ratio > 1.0:
         counted |= dict.fromkeys(missing, 0)
     if damped:
         counted |= dict.fromkeys(starting, 0)
-    after, _, _ = _usage_ratio(counted, requests, wanted)
+    after, _, _ = _usage_ratio(counted, requests, target)
     if tolerance.covers(after) or (ratio < 1.0 < after) or (after < 1.0 < ratio):
-        return answer(current)
+        return decide(current)
     replicas = math.ceil(after * len(counted))
-    turned = (after < 1.0 and replicas > current) or (after > 1.0 and replicas < current)
-    return answer(current if turned else replicas)
+    is_reversed = (after < 1.0 and replicas > current) or (after > 1.0 and replicas < current)
+    return decide(current if is_reversed else replicas)
 
 
 def _group_pods(
-    pods: Sequence[Object], given: Mapping[str, Usage], resource: str, now: datetime
+    pods: Sequence[Object], usages: Mapping[str, Usage], resource: str, now: datetime
 ) -> tuple[int, list[str], list[str], dict[str, int]]:
     """Returns the number of ready pods, the names of starting pods, the names of pods without metrics, and the usage of
     each counted pod."""
     ready, starting, missing = 0, [], []
-    counted = {name: usage.amount for name, usage in given.items()}
+    counted = {name: usage.amount for name, usage in usages.items()}
     for pod in pods:
         name, phase = pod["metadata"]["name"], pod["status"].get("phase")
         if pod["metadata"].get("deletionTimestamp") or phase == "Failed":
@@ -140,9 +140,9 @@ def _group_pods(
         elif phase == "Pending":
             starting.append(name)
             counted.pop(name, None)
-        elif name not in given:
+        elif name not in usages:
             missing.append(name)
-        elif resource == "cpu" and _is_starting(pod["status"], given[name], now):
+        elif resource == "cpu" and _is_starting(pod["status"], usages[name], now):
             starting.append(name)
             counted.pop(name, None)
         else:
@@ -185,23 +185,23 @@ def requests_of(pods: Sequence[Object], resource: str, container: str) -> dict[s
     return found
 
 
-def _assumed_usage(requests: Mapping[str, int], name: str, wanted: MetricTarget) -> int:
+def _assumed_usage(requests: Mapping[str, int], name: str, target: MetricTarget) -> int:
     """The assumed usage of a pod without metrics when scaling down."""
-    if wanted.percent is None:
-        return wanted.average
-    return requests[name] * max(100, wanted.percent) // 100
+    if target.percent is None:
+        return target.average
+    return requests[name] * max(100, target.percent) // 100
 
 
 def _usage_ratio(
-    counted: Mapping[str, int], requests: Mapping[str, int], wanted: MetricTarget
+    counted: Mapping[str, int], requests: Mapping[str, int], target: MetricTarget
 ) -> tuple[float, int, int | None]:
     """Usage divided by the target, the average of a pod, and the percentage of the requests."""
-    if wanted.percent is None:
+    if target.percent is None:
         average = sum(counted.values()) // len(counted)
-        return average / wanted.average, average, None
+        return average / target.average, average, None
     known = [name for name in counted if name in requests]
     used, requested = sum(counted[name] for name in known), sum(requests[name] for name in known)
     if not requested:
         raise MetricsError("no metrics returned matched known pods")
     percent = used * 100 // requested
-    return percent / wanted.percent, used // len(known), percent
+    return percent / target.percent, used // len(known), percent

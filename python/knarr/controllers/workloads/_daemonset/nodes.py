@@ -68,16 +68,16 @@ class Pod(ObjectRow):
     def ended(self) -> bool:
         return self.phase in ("Succeeded", "Failed")
 
-    def seconds_until_available(self, found: DaemonSet, now: datetime) -> float | None:
+    def seconds_until_available(self, daemon_set: DaemonSet, now: datetime) -> float | None:
         """Seconds until the pod counts as available, or None if it is not ready."""
-        return seconds_until_available(self.ready, self.ready_since, found.min_ready, now)
+        return seconds_until_available(self.ready, self.ready_since, daemon_set.min_ready, now)
 
 
 class NodeFilter:
     """Selects the nodes of a DaemonSet."""
 
-    def __init__(self, found: DaemonSet) -> None:
-        self._placement = Placement(daemon_pod_spec(found.template))
+    def __init__(self, daemon_set: DaemonSet) -> None:
+        self._placement = Placement(daemon_pod_spec(daemon_set.template))
 
     def should_run(self, node: Node) -> tuple[bool, bool]:
         """Whether the node should get a new pod, and whether an existing pod may stay."""
@@ -89,12 +89,12 @@ class NodeFilter:
         return False, placement.tolerates(node.taints, "NoExecute")
 
 
-def new_pod(found: DaemonSet, digest: str, node: str) -> Object:
+def new_pod(daemon_set: DaemonSet, digest: str, node: str) -> Object:
     """The pod for a node. digest: the hash of the template, which identifies its pods."""
-    pod = pod_from_template(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
+    pod = pod_from_template(daemon_set.template, controller_reference(DAEMON_SETS, daemon_set.name, daemon_set.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}
-    if generation := (found.annotations or {}).get(GENERATION):
+    if generation := (daemon_set.annotations or {}).get(GENERATION):
         labels[POD_GENERATION] = generation
     pod["metadata"]["labels"] = labels
-    pod["spec"] = daemon_pod_spec(found.template, node)
+    pod["spec"] = daemon_pod_spec(daemon_set.template, node)
     return pod

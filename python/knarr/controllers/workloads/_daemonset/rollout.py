@@ -15,7 +15,7 @@ from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
 #: A node's new pod and its old one. None if it has several of either, because the surplus is deleted first.
-Pair: TypeAlias = tuple[Pod | None, Pod | None] | None
+PodPair: TypeAlias = tuple[Pod | None, Pod | None] | None
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
     )
 
 
-def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
+def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> PodPair:
     alive = [pod for pod in pods if pod.deleted is None]
     new = [pod for pod in alive if is_new(found, pod, digest)]
     old = [pod for pod in alive if not is_new(found, pod, digest)]
@@ -69,15 +69,15 @@ def replace(
     nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
     pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
 
-    def available(pod: Pod | None) -> bool:
+    def is_available(pod: Pod | None) -> bool:
         return pod is not None and pod.seconds_until_available(found, now) == 0.0
 
     if surge:
-        return _create_first(pairs, wanted, surge, available)
-    return _delete_first(pairs, unavailable or min(1, len(wanted)), available)
+        return _plan_with_surge(pairs, wanted, surge, is_available)
+    return _plan_without_surge(pairs, unavailable or min(1, len(wanted)), is_available)
 
 
-def _delete_first(pairs: Mapping[str, Pair], limit: int, available: Callable[[Pod | None], bool]) -> Step:
+def _plan_without_surge(pairs: Mapping[str, PodPair], limit: int, is_available: Callable[[Pod | None], bool]) -> Step:
     """Delete old pods: first all that do not work, then others as long as at most `limit` nodes lack an available
     pod."""
     missing = 0
@@ -85,18 +85,18 @@ def _delete_first(pairs: Mapping[str, Pair], limit: int, available: Callable[[Po
     candidates: list[Pod] = []
     for pair in pairs.values():
         new, old = pair or (None, None)
-        if new is None and old is not None and available(old):
+        if new is None and old is not None and is_available(old):
             candidates.append(old)
             continue
         if new is None and old is not None:
             unavailable_old.append(old)
-        if old is not None or not available(new):
+        if old is not None or not is_available(new):
             missing += 1
     return Step(delete=unavailable_old + candidates[: max(0, limit - missing)])
 
 
-def _create_first(
-    pairs: Mapping[str, Pair], wanted: set[str], limit: int, available: Callable[[Pod | None], bool]
+def _plan_with_surge(
+    pairs: Mapping[str, PodPair], wanted: set[str], limit: int, is_available: Callable[[Pod | None], bool]
 ) -> Step:
     """Create new pods next to old ones, on at most `limit` nodes at once, and delete the old ones when the new ones are
     available. Nodes that should not have a pod any more lose theirs when enough others are available."""
@@ -109,17 +109,17 @@ def _create_first(
             surging += 1
             continue
         new, old = pair
-        serving += available(old if old is not None else new)
+        serving += is_available(old if old is not None else new)
         if old is None:
             continue
         if new is not None:
-            if available(new):
+            if is_available(new):
                 step.delete.append(old)
             else:
                 surging += 1
         elif node not in wanted:
-            (leaving if available(old) else step.delete).append(old)
-        elif available(old):
+            (leaving if is_available(old) else step.delete).append(old)
+        elif is_available(old):
             candidates.append(node)
         else:
             step.create.append(node)

@@ -132,7 +132,7 @@ def max_unavailable(deployment: Deployment) -> int:
 
 
 def _resolve_percentage(value: Any, total: int, rounded: Any) -> int:
-    """An IntOrString, applied to a total; a text that is not a percentage counts as 0."""
+    """Convert a count or a percentage of `total` to a count. Other text counts as 0."""
     if isinstance(value, str):
         return int(rounded(parse_number(value[:-1]) * total / 100)) if value.endswith("%") else 0
     return int(value or 0)
@@ -143,15 +143,15 @@ def sorted_by_age(sets: list[ReplicaSet]) -> list[ReplicaSet]:
 
 
 def find_new_replica_set(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | None:
-    """The oldest ReplicaSet with the deployment's template. One with the same spelling comes first, because earlier
-    releases made a set for each spelling of a quantity, and going back to an older set would replace the pods."""
+    """The oldest ReplicaSet with the deployment's template. An exact match wins over one that spells a quantity
+    differently: earlier releases created a set for each spelling, and switching sets would replace the pods."""
     wanted = template_key((deployment.spec or {}).get("template"))
     ordered = sorted_by_age(sets)
     same = next((row for row in ordered if template_key(row.template) == wanted), None)
     return same or next((row for row in ordered if equivalent(template_key(row.template), wanted)), None)
 
 
-def annotations_for(
+def annotation_changes(
     deployment: Deployment, current: dict[str, str], revision: int, *, exists: bool
 ) -> dict[str, str | None]:
     """The changes to the new set's annotations (None: remove). An existing set keeps its own ones, such as kubectl's
@@ -217,7 +217,9 @@ def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]
         return {row.uid: 0 for row in old if row.replicas > 0}
     if not deployment.rolling:
         return {}
-    return _keep_available(deployment, sorted_by_age(active), _proportional_sizes(deployment, sorted_by_age(active)))
+    return _rebalance_for_availability(
+        deployment, sorted_by_age(active), _proportional_sizes(deployment, sorted_by_age(active))
+    )
 
 
 def _is_saturated(deployment: Deployment, new: ReplicaSet) -> bool:
@@ -250,21 +252,23 @@ def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
     return math.floor(row.replicas * allowed / before + 0.5) if before else row.replicas
 
 
-def _keep_available(deployment: Deployment, active: list[ReplicaSet], shares: dict[str, int]) -> dict[str, int]:
-    """The shares, with replicas moved from unavailable pods to available ones until the minimum is kept. Proportions
-    alone turn 6 available and 4 broken pods into 2 and 2 when 3 must stay. active: oldest first."""
+def _rebalance_for_availability(
+    deployment: Deployment, active: list[ReplicaSet], shares: dict[str, int]
+) -> dict[str, int]:
+    """Move replicas from unavailable pods to available ones until minimum availability is met. Proportional scaling
+    alone turns 6 available and 4 broken pods into 2 and 2, although 3 must stay. `active` is sorted oldest first."""
     after = dict(shares)
-    short = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)
-    givers = active[::-1]
-    for taker in reversed(active):
-        while givers and (wanted := min(short, taker.available - after[taker.uid])) > 0:
-            giver = givers[-1]
-            moved = max(0, min(wanted, after[giver.uid] - giver.available))
+    shortfall = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)
+    donors = active[::-1]
+    for recipient in reversed(active):
+        while donors and (wanted := min(shortfall, recipient.available - after[recipient.uid])) > 0:
+            donor = donors[-1]
+            moved = max(0, min(wanted, after[donor.uid] - donor.available))
             if not moved:
-                givers.pop()
-            after[taker.uid] += moved
-            after[giver.uid] -= moved
-            short -= moved
+                donors.pop()
+            after[recipient.uid] += moved
+            after[donor.uid] -= moved
+            shortfall -= moved
     return after
 
 

@@ -82,7 +82,7 @@ def _is_progressing(deployment: Deployment, status: Object) -> bool:
     )
 
 
-def rollout_conditions(
+def set_rollout_conditions(
     deployment: Deployment, new: str, sets: list[ReplicaSet], status: Object, now: datetime
 ) -> float | None:
     """Sets Progressing and ReplicaFailure in `status`. new: the name of the new set, or "" if there is none. Returns
@@ -101,10 +101,10 @@ def rollout_conditions(
             )
             conditions = with_condition(conditions, done)
         elif _is_progressing(deployment, status):
-            moving = new_condition("Progressing", "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
+            progress = new_condition("Progressing", "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
             if current and current.get("status") == "True":
-                moving["lastTransitionTime"] = current.get("lastTransitionTime")
-            conditions = [c for c in conditions if c.get("type") != "Progressing"] + [moving]
+                progress["lastTransitionTime"] = current.get("lastTransitionTime")
+            conditions = [c for c in conditions if c.get("type") != "Progressing"] + [progress]
         elif timed_out(deployment, current, now):
             late = new_condition(
                 "Progressing", "False", _REASON_TIMED_OUT, f"{subject} has timed out progressing.", now
@@ -131,8 +131,8 @@ def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object 
     for row in sorted(sorted_by_age(sets), key=lambda row: row.name != new):
         if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
             since = time_or_none(found.get("lastTransitionTime")) or now
-            words = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
-            return new_condition("ReplicaFailure", *words, since)
+            details = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
+            return new_condition("ReplicaFailure", *details, since)
     return None
 
 
@@ -145,7 +145,7 @@ def timed_out(deployment: Deployment, current: Object | None, now: datetime) -> 
     )
 
 
-def pause_conditions(deployment: Deployment, conditions: list[Object], now: datetime) -> list[Object]:
+def with_pause_condition(deployment: Deployment, conditions: list[Object], now: datetime) -> list[Object]:
     """Progressing is Unknown while paused and right after resuming, so that the pause does not count towards the
     deadline."""
     if deployment.deadline is None:
@@ -153,12 +153,12 @@ def pause_conditions(deployment: Deployment, conditions: list[Object], now: date
     current = condition(conditions, "Progressing")
     if current and current.get("reason") == _REASON_TIMED_OUT:
         return conditions
-    noted = bool(current and current.get("reason") == "DeploymentPaused")
+    was_paused = bool(current and current.get("reason") == "DeploymentPaused")
     paused = bool((deployment.spec or {}).get("paused"))
-    if paused and not noted:
-        words = ("DeploymentPaused", "Deployment is paused")
-    elif not paused and noted:
-        words = ("DeploymentResumed", "Deployment is resumed")
+    if paused and not was_paused:
+        details = ("DeploymentPaused", "Deployment is paused")
+    elif not paused and was_paused:
+        details = ("DeploymentResumed", "Deployment is resumed")
     else:
         return conditions
-    return with_condition(conditions, new_condition("Progressing", "Unknown", *words, now))
+    return with_condition(conditions, new_condition("Progressing", "Unknown", *details, now))

@@ -7,7 +7,7 @@ from typing import Any, Final
 from knarr.kits.text.quantity import quantity
 
 HASH: Final = "pod-template-hash"
-# The last two steps of the paths of a PodSpec that lead to a quantity, or to a map of them.
+# A PodSpec path that ends in one of these key pairs holds a quantity, or a map of quantities.
 _QUANTITIES: Final = {
     ("resources", "limits"),
     ("resources", "requests"),

@@ -30,8 +30,8 @@ from knarr.controllers.workloads._job.indexes import Intervals
 from knarr.controllers.workloads._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, index_failure_counts
 from knarr.kits.text.timestamps import format_time
 
-# How many pods one plan counts; meanwhile their uids are in the status. For a large Job it is more, so that the number
-# of reconciles stays small: 5,000 of 100,000, which takes 200 kB.
+# One plan counts _BATCH_SIZE pods, or more if the Job would otherwise need over _ROUNDS plans. Their uids are stored
+# in the status meanwhile: 200 kB for a Job of 100,000 pods.
 _BATCH_SIZE: Final = 500
 _ROUNDS: Final = 20
 
@@ -154,7 +154,7 @@ class JobState:
         """The failed indexes, or None if failures are not limited per index."""
         if self.index_limit is None:
             return None
-        ended = (pod.number for pod in self.countable if self.failed(pod) and self._fails_index(pod))
+        ended = (pod.number for pod in self.countable if self.failed(pod) and self._causes_index_failure(pod))
         return self._merge_indexes("failedIndexes", ended, self.succeeded_indexes)
 
     def _recorded_indexes(self, name: str) -> Intervals:
@@ -165,7 +165,7 @@ class JobState:
             self._recorded_indexes(name), indexes.from_indexes(n for n in new if not indexes.contains(excluded, n))
         )
 
-    def _fails_index(self, pod: Pod) -> bool:
+    def _causes_index_failure(self, pod: Pod) -> bool:
         verdict = self.verdict(pod)
         return verdict.action == "FailIndex" or (
             verdict.counted and self.index_failures(pod)[0] >= (self.index_limit or 0)
@@ -216,7 +216,7 @@ def accounting_writes(
         "ready": counts.ready,
         "terminating": counts.terminating,
         "startTime": start,
-        "conditions": _conditions(state, ending, change, now) or None,
+        "conditions": _updated_conditions(state, ending, change, now) or None,
     }
     first = common | _counter_fields(state, tally)
     last = common | _counter_fields(state, tally.after_release())
@@ -255,7 +255,7 @@ class _Tally:
     succeeding: list[str]
     failing: list[str]
     releasing: list[Pod]
-    more: bool = False  # the next plan has to continue
+    more: bool = False  # More pods remain for the next plan.
 
     def after_release(self) -> _Tally:
         """The counters as they will be once the finalizers are removed."""
@@ -318,7 +318,7 @@ def _counter_fields(state: JobState, tally: _Tally) -> Object:
     return counters
 
 
-def _conditions(state: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
+def _updated_conditions(state: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
     conditions: list[Object] = state.status.get("conditions") or []
     if ending is not None and not state.job.is_true(ending.interim):
         conditions = set_condition(conditions, _condition(ending.interim, "True", ending.reason, ending.message, now))

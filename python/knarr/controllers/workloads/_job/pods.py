@@ -79,7 +79,7 @@ class Pod(ObjectRow):
 
 
 class PodDetail(ObjectRow):
-    """More fields of a pod that is replaced or deleted."""
+    """The pod fields that are read only when a pod is replaced or deleted."""
 
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     grace: Annotated[int | None, "metadata.deletionGracePeriodSeconds"]
@@ -115,15 +115,15 @@ def deletion_order(pod: PodDetail) -> tuple[Any, ...]:
     """A sort key: the pods with the least progress come first. Source: `controller_utils.go`, ActivePods.Less."""
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
 
-    def newer(time: str | None) -> float:
+    def newest_first(time: str | None) -> float:
         parsed = time_or_none(time)
         return -parsed.timestamp() if parsed else float("-inf")
 
     ready = pod.ready == "True"
-    since = newer(pod.ready_since) if ready else 0.0
+    since = newest_first(pod.ready_since) if ready else 0.0
     phase = phases.get(pod.phase or "Pending", 0)
     restarts = -(pod.restarts or 0), -(pod.init_restarts or 0)
-    return bool(pod.node), phase, ready, since, restarts, newer(pod.created), pod.name
+    return bool(pod.node), phase, ready, since, restarts, newest_first(pod.created), pod.name
 
 
 class PodBuilder:
@@ -149,7 +149,7 @@ class PodBuilder:
                 for field in ("initContainers", "containers")
                 if self._spec.get(field)
             }
-        self._any = self._body({}, {}, f"{job.name}-", self._spec)
+        self._unindexed_body = self._body({}, {}, f"{job.name}-", self._spec)
 
     def _body(self, labels: dict[str, str], annotations: dict[str, str], prefix: str, spec: Object) -> Object:
         metadata = self._metadata | {"generateName": prefix, "labels": self._labels | labels}
@@ -161,7 +161,7 @@ class PodBuilder:
         """The body of a new pod. index: None if the Job has no indexes. failed: the failure counts of the index, if
         failures are limited per index."""
         if index is None:
-            return self._any
+            return self._unindexed_body
         annotations = {INDEX: str(index)}
         if failed is not None:
             annotations[FAILURES] = str(failed[0])

@@ -26,7 +26,7 @@ class Restarts:
     sums: dict[tuple[str, int], int] = field(default_factory=dict)  # by pod uid and revision
     complete: bool = True  # all pods have been read
 
-    def reach_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
+    def have_reached_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
         """Whether the restarts of all pending and running pods add up to `limit`. Until a pod has been fetched, its
         highest container count is used as a lower bound."""
         restarted = [pod for pod in pods if _restarts_lower_bound(pod) and pod.phase in ("Pending", "Running")]

@@ -65,18 +65,23 @@ def create_missing(views: Views, found: StatefulSet, member: Member, group: int)
         name = _claim_name(template, member)
         if views[Claim].get(found.namespace, name) is not None:
             continue
-        given = template["metadata"]
-        metadata: Object = {field: given[field] for field in ("annotations", "finalizers") if given.get(field)}
+        template_meta = template["metadata"]
+        metadata: Object = {
+            field: template_meta[field] for field in ("annotations", "finalizers") if template_meta.get(field)
+        }
         metadata["name"] = name
-        metadata["labels"] = {**(given.get("labels") or {}), **((found.selector or {}).get("matchLabels") or {})}
-        owners = list(given.get("ownerReferences") or ())
+        metadata["labels"] = {
+            **(template_meta.get("labels") or {}),
+            **((found.selector or {}).get("matchLabels") or {}),
+        }
+        owners = list(template_meta.get("ownerReferences") or ())
         if _policy_deletes(found, "whenDeleted") and not any(owner.get("controller") for owner in owners):
             owners.append(found.reference())
         if owners:
             metadata["ownerReferences"] = owners
         body = with_kind(PERSISTENT_VOLUME_CLAIMS, metadata=metadata, spec=template["spec"])
         of = f"Pod {member.name} in StatefulSet {found.name}"
-        made = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
+        created = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
         failed = Event(regarding, "FailedCreate", f"create Claim {name} for {of} failed error: {{error}}", "Warning")
         writes.append(
             Write(
@@ -86,7 +91,7 @@ def create_missing(views: Views, found: StatefulSet, member: Member, group: int)
                 body=body,
                 group=group,
                 exists_ok=True,
-                on_success=made,
+                on_success=created,
                 on_failure=failed,
             )
         )
@@ -130,7 +135,7 @@ def remove_stale_owners(views: Views, found: StatefulSet, member: Member, condem
     return writes
 
 
-def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
+def members_with_stale_owners(views: Views, found: StatefulSet) -> list[Member]:
     """The ordinals whose claims would be deleted with the set, although its policy now retains them. Their pods, which
     may have been scaled down long ago, are not looked up."""
     if _policy_deletes(found, "whenDeleted"):
@@ -158,7 +163,7 @@ def conflict_warnings(views: Views, found: StatefulSet, member: Member) -> list[
     ]
 
 
-def deleted_with_pods(found: StatefulSet) -> bool:
+def are_deleted_on_scale_down(found: StatefulSet) -> bool:
     return bool(found.claims) and _policy_deletes(found, "whenScaled")
 
 
@@ -191,7 +196,7 @@ def _other_owners(found: StatefulSet, member: Member, claim: Claim) -> list[Obje
 
 
 def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
-    """Whether it belongs to an earlier set or pod with the same name."""
+    """Whether the claim belongs to an earlier set or pod with the same name."""
     return any(_current_owner_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
 
 

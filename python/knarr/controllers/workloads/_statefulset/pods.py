@@ -120,7 +120,7 @@ def identity_labels(member: Member) -> dict[str, str]:
     return {_NAME: member.name, _INDEX: str(member.ordinal)}
 
 
-def has_identity(pod: Pod) -> bool:
+def has_identity_label(pod: Pod) -> bool:
     return (pod.labels or {}).get(_NAME) == pod.name
 
 
