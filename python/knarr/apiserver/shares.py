@@ -20,7 +20,7 @@ _UNLIMITED_USERS: Final = ("system:kube-controller-manager", "system:kube-schedu
 _ACCOUNT: Final = "system:serviceaccount:"
 
 
-def limit_key(user: str) -> str:
+def share_holder(user: str) -> str:
     """The key that a user's limits are counted by. Outside kube-system, a namespace's ServiceAccounts share a key."""
     shared = user.startswith(_ACCOUNT) and not user.startswith(f"{_ACCOUNT}kube-system:")
     return user.rpartition(":")[0] + ":" if shared else user
@@ -35,7 +35,7 @@ class RouteCpuLimiter:
     @contextmanager
     def turn(self, user: User) -> Iterator[None]:
         """Wait while the user is over its share, then charge it for the CPU time of the `with` block."""
-        holder = limit_key(user.name)
+        holder = share_holder(user.name)
         self._share.record_request(holder)
         is_limited = _UNLIMITED_GROUPS.isdisjoint(user.groups) and user.name not in _UNLIMITED_USERS
         if is_limited and (delay := self._share.delay(holder)):
@@ -54,7 +54,7 @@ class ThreadShares:
     @contextmanager
     def take(self, user: str) -> Iterator[None]:
         """Hold one of the user's threads. Raises StatusError (429) if all are in use."""
-        holder = limit_key(user)
+        holder = share_holder(user)
         with self._lock:
             if self._taken[holder] >= THREADS_PER_USER:
                 raise StatusError.too_many_requests("the limit of expensive requests for one user is reached", 1)

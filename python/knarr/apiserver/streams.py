@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Final, Protocol
 
 from knarr.apiserver.http import StreamedResponse, User
-from knarr.apiserver.shares import limit_key
+from knarr.apiserver.shares import share_holder
 from knarr.errors import StatusError
 from knarr.kits.response_stream import Writer, pump
 from knarr.kits.tasks import TaskSet
@@ -35,7 +35,7 @@ class Streams:
 
     def start(self, user: User, response: StreamedResponse, body: Body) -> None:
         """Write a response to its body in the background. Raises StatusError: 429 at a limit, 503 after `stop`."""
-        holder = limit_key(user.name)
+        holder = share_holder(user.name)
         with self._lock:
             if self._stopped:
                 raise StatusError.unavailable("the server is stopping")
