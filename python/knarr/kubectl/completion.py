@@ -38,7 +38,7 @@ _FILE_FLAGS: Final = (
     "patch-file",
 )
 #: The kind of object that each command takes; "" if the first argument names the kind.
-_OBJECTS: Final = {
+_KIND_BY_COMMAND: Final = {
     **dict.fromkeys(("annotate", "apply edit-last-applied", "apply view-last-applied", "autoscale", "delete"), ""),
     **dict.fromkeys(("describe", "edit", "expose", "get", "label", "patch", "scale", "taint", "wait"), ""),
     **dict.fromkeys((f"rollout {name}" for name in ("history", "pause", "restart", "resume", "status", "undo")), ""),
@@ -49,7 +49,7 @@ _OBJECTS: Final = {
     "create token": "serviceaccounts",
 }
 #: The section of the kubeconfig whose entries each `config` command takes.
-_ENTRIES: Final = {
+_SECTION_BY_COMMAND: Final = {
     **dict.fromkeys(("delete-context", "get-contexts", "rename-context", "set-context", "use-context"), "contexts"),
     **dict.fromkeys(("delete-cluster", "set-cluster"), "clusters"),
     **dict.fromkeys(("delete-user", "set-credentials"), "users"),
@@ -57,7 +57,7 @@ _ENTRIES: Final = {
 
 
 def complete(
-    words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], make: Callable[[Line], Session]
+    words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], new_session: Callable[[Line], Session]
 ) -> tuple[list[tuple[str, str]], bool]:
     """Return the candidates for the last of `words` in the command `path`, and whether a file name may follow."""
     *before, current = words
@@ -71,7 +71,7 @@ def complete(
         line = parse(flags, before[:-1] if flag and not prefix else before, command="")
         if not line.flags.is_given("request-timeout"):
             line.flags.set(next(each for each in GLOBAL if each.name == "request-timeout"), _TIMEOUT)
-        session = make(line)
+        session = new_session(line)
         partial = current.removeprefix(prefix)
         found = (
             _complete_flag_value(session, flag, line)
@@ -110,19 +110,19 @@ def _complete_flag_value(session: Session, flag: Flag, line: Line) -> Candidates
 
 def _complete_argument(session: Session, command: str, line: Line, current: str) -> Candidates:
     group, _, name = command.partition(" ")
-    if group == "config" and name in _ENTRIES:
-        return [] if line.words else _complete_config_entries(session, _ENTRIES[name])
+    if group == "config" and name in _SECTION_BY_COMMAND:
+        return [] if line.words else _complete_config_entries(session, _SECTION_BY_COMMAND[name])
     if command == "completion":
         return [] if line.words else [(shell, "") for shell in ("bash", "fish", "powershell", "zsh")]
     if command == "explain":
         return [] if line.words else _complete_kinds(session)
-    if command not in _OBJECTS:
+    if command not in _KIND_BY_COMMAND:
         return []
     kind, slash, _ = current.partition("/")
     if slash:
         return ((f"{kind}/{word}", about) for word, about in _complete_names(session, kind))
-    if _OBJECTS[command]:
-        return _complete_names(session, _OBJECTS[command])
+    if _KIND_BY_COMMAND[command]:
+        return _complete_names(session, _KIND_BY_COMMAND[command])
     if not line.words:
         return _complete_kinds(session)
     return [] if "/" in line.words[0] else _complete_names(session, line.words[0], known=line.words[1:])

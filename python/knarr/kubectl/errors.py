@@ -56,6 +56,17 @@ def collect_errors(errors: list[Exception]) -> Iterator[None]:
         yield
     except (ApiError, CommandError) as error:
         errors.append(error)
+    except AggregateError as several:
+        errors += several.errors
+
+
+@contextmanager
+def as_command_error(kind: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Convert exceptions of one kind to a CommandError, with a prefix before their message."""
+    try:
+        yield
+    except kind as error:
+        raise CommandError(prefix + (error.message if isinstance(error, ApiError) else str(error))) from None
 
 
 def join_messages(messages: Sequence[str]) -> str:

@@ -28,8 +28,6 @@ _FIELDS: Final = {
 
 
 class Alias(NamedTuple):
-    """An alias for a command."""
-
     command: str
     before: Sequence[str]  # arguments to prepend to the user's
     after: Sequence[str]  # arguments to append
@@ -44,8 +42,8 @@ class Preferences(NamedTuple):
 
 
 def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
-    """Read the file that applies to a command line. A mistake in the default file is only a warning, unless `quiet`.
-    Raises CommandError, OSError."""
+    """Read the file that applies to a command line. A mistake in the default file only prints a warning, which
+    `quiet` suppresses. Raises CommandError, OSError."""
     named, variable = _kuberc_flag(arguments), os.environ.get("KUBERC", "")
     if os.environ.get("KUBECTL_KUBERC", "").lower() == "false" or variable == "off":
         if named:

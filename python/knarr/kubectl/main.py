@@ -191,9 +191,10 @@ def _summary(package: ModuleType, name: str) -> str:
 
 
 def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: Sequence[Flag] = ()) -> int | None:
-    """The position of the first word that is neither a flag nor the value of one. flags: those of the command so far,
-    so that `create -f deployment` creates what is in the file. Any other flag belongs to a later word, and takes a
-    value unless one of the package's commands follows: `-o wide get`, `-A get`."""
+    """The index of the first word that is neither a flag nor a flag's value, or None.
+
+    `flags` are the parent command's, so that `deployment` in `create -f deployment` counts as a value. An unknown flag
+    takes the next word as its value, unless that word is a command: `-o wide get`, `-A get`."""
     known = {name: flag for flag in (_HELP, *GLOBAL, *flags) for name in (f"--{flag.name}", f"-{flag.short}")}
     previous = ""
     for at, word in enumerate(arguments):
@@ -202,8 +203,8 @@ def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: 
         if previous in known:
             is_value = not known[previous].value_is_optional
         else:
-            is_open = "=" not in previous and (previous.startswith("--") or len(previous) == 2)
-            is_value = is_open and not word.startswith("-") and (package is None or word not in names(package))
+            may_take_value = "=" not in previous and (previous.startswith("--") or len(previous) == 2)
+            is_value = may_take_value and not word.startswith("-") and (package is None or word not in names(package))
         if not is_value and not word.startswith("-"):
             return at
         previous = "" if is_value or word == "-" else word

@@ -107,11 +107,11 @@ class Session:
             return [Path(self.flags.kubeconfig)]
         named = [Path(name) for name in dict.fromkeys(os.environ.get("KUBECONFIG", "").split(os.pathsep)) if name]
         default = Path.home() / ".kube" / "config"
-        if not os.environ.get("KUBECONFIG") and not os.path.lexists(default) and (own := self._own_kubeconfig()):
+        if not os.environ.get("KUBECONFIG") and not os.path.lexists(default) and (own := self._fallback_kubeconfig()):
             return [own]
         return named or [default]
 
-    def _own_kubeconfig(self) -> Path | None:
+    def _fallback_kubeconfig(self) -> Path | None:
         found = self._fallback() if self._fallback else None
         return found if found and found.exists() else None
 
@@ -125,7 +125,7 @@ class Session:
         except NoContextError as error:
             if flags.server:
                 found = Connection((flags.server,))
-            elif not isinstance(error, NoKubeconfigError) or (own := self._own_kubeconfig()) is None:
+            elif not isinstance(error, NoKubeconfigError) or (own := self._fallback_kubeconfig()) is None:
                 raise
             else:
                 found = connect(own)
@@ -205,7 +205,7 @@ class Session:
                 self.warn(f"Warning: {warning}")
 
     def check_warnings(self) -> None:
-        """Raises CommandError with --warnings-as-errors, if the server has sent some."""
+        """Raise CommandError if --warnings-as-errors is set and the server has sent warnings."""
         if self._warnings and self._global_flag("warnings-as-errors"):
             raise CommandError(f"{self._warnings} warning{'s' if self._warnings > 1 else ''} received")
 
@@ -262,7 +262,7 @@ class Session:
             if change["type"] != "BOOKMARK":
                 yield change["type"], change["object"]
 
-    # ---- its kinds ----
+    # ---- discovery ----
 
     @cached_property
     def served(self) -> list[Served]:

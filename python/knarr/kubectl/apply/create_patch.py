@@ -1,7 +1,7 @@
 """Computes patches between objects, exactly as kubectl does, so that the server receives the same request.
 
-Both types exist with two and with three objects. With two, the patch turns the first into the second. With three, as
-for `apply`, it does so for the live object, and deletes only what the user has deleted from the configuration:
+Strategic and JSON merge patches both come in two forms. A two-way patch turns one object into another. A three-way
+patch, for `apply`, updates the live object and deletes only what the user has deleted from the configuration:
 
     applied  {a: 1, b: 1}     what was applied last
     wanted   {a: 2}           what is to be applied now
@@ -54,16 +54,16 @@ def three_way_strategic_patch(schema: Schema, applied: Object, wanted: Object, l
     return _merge_patches(schema, deletions, changes)
 
 
-def _diff_object(schema: Schema, old: Object, new: Object, want: _DiffOptions, *, retain: bool = False) -> Object:
+def _diff_object(schema: Schema, old: Object, new: Object, scope: _DiffOptions, *, retain: bool = False) -> Object:
     patch: Object = {}
     for name, value in new.items():
         before: Any = old.get(name)
         if name not in old or type(before) is not type(value) or not isinstance(value, (dict, list)):
-            if want.changes and not (name in old and json_equal(before, value)):
+            if scope.changes and not (name in old and json_equal(before, value)):
                 patch[name] = value
         else:
-            patch |= _diff_field(schema, name, before, value, want)
-    if want.deletions:
+            patch |= _diff_field(schema, name, before, value, scope)
+    if scope.deletions:
         patch |= {name: None for name in old if name not in new}
     kept = sorted(name for name, value in new.items() if value is not None) if retain else []
     if kept and (patch or any(value is not None and name not in new for name, value in old.items())):
@@ -71,7 +71,7 @@ def _diff_object(schema: Schema, old: Object, new: Object, want: _DiffOptions, *
     return patch
 
 
-def _diff_field(schema: Schema, name: str, old: Any, new: Any, want: _DiffOptions) -> Object:
+def _diff_field(schema: Schema, name: str, old: Any, new: Any, scope: _DiffOptions) -> Object:
     """The patch for a field whose old and new values are both objects or both lists."""
     try:
         inner, rule = schema.field(name)
@@ -80,22 +80,24 @@ def _diff_field(schema: Schema, name: str, old: Any, new: Any, want: _DiffOption
             return {}
         raise
     if isinstance(new, list):
-        return _diff_list(inner, rule, name, old, new, want)
+        return _diff_list(inner, rule, name, old, new, scope)
     if rule.strategy == "replace":
-        return {name: new} if want.changes else {}
-    patch = _diff_object(inner, old, new, want, retain=rule.retain)
+        return {name: new} if scope.changes else {}
+    patch = _diff_object(inner, old, new, scope, retain=rule.retain)
     return {name: patch} if patch else {}
 
 
-def _diff_list(inner: Schema, rule: MergeRule, name: str, old: list[Any], new: list[Any], want: _DiffOptions) -> Object:
+def _diff_list(
+    inner: Schema, rule: MergeRule, name: str, old: list[Any], new: list[Any], scope: _DiffOptions
+) -> Object:
     if rule.strategy != "merge":
-        return {name: new} if want.changes and not json_equal(old, new) else {}
+        return {name: new} if scope.changes and not json_equal(old, new) else {}
     if not old:
-        return {name: new} if want.changes and new else {}
+        return {name: new} if scope.changes and new else {}
     kinds = {type(item) for item in [*old, *new]}
     if len(kinds) > 1:
         raise CommandError(f"list element types are not identical: {_format_go_value([old, new])}")
-    parts = _diff_object_list(inner, rule, old, new, want) if dict in kinds else _diff_scalar_list(old, new, want)
+    parts = _diff_object_list(inner, rule, old, new, scope) if dict in kinds else _diff_scalar_list(old, new, scope)
     return {prefix + name: items for prefix, items in zip(("", _DELETE, _ORDER), parts, strict=True) if items}
 
 
@@ -104,29 +106,29 @@ ListDiff = tuple[list[Any], list[Any], list[Any]]
 
 
 def _diff_object_list(
-    schema: Schema, rule: MergeRule, old: list[Object], new: list[Object], want: _DiffOptions
+    schema: Schema, rule: MergeRule, old: list[Object], new: list[Object], scope: _DiffOptions
 ) -> ListDiff:
     changed: list[Object] = []
     deleted: list[Object] = []
     for before, after in _pair_by_key(old, new, lambda item: _format_go_value(_merge_key_value(item, rule.key))):
         if before is None:
-            changed += [after] if want.changes else []
+            changed += [after] if scope.changes else []
         elif after is None:
-            deleted += [{rule.key: before[rule.key], _DIRECTIVE: "delete"}] if want.deletions else []
-        elif patch := _diff_object(schema, before, after, want, retain=rule.retain):
+            deleted += [{rule.key: before[rule.key], _DIRECTIVE: "delete"}] if scope.deletions else []
+        elif patch := _diff_object(schema, before, after, scope, retain=rule.retain):
             changed.append(patch | {rule.key: after[rule.key]})
     patches = _sort_like(changed, new, rule.key) + deleted
     keys = [item[rule.key] for item in new]
-    moved = want.changes and [item[rule.key] for item in old] != keys
+    moved = scope.changes and [item[rule.key] for item in old] != keys
     return patches, [], [{rule.key: key} for key in keys] if patches or moved else []
 
 
-def _diff_scalar_list(old: list[Any], new: list[Any], want: _DiffOptions) -> ListDiff:
+def _diff_scalar_list(old: list[Any], new: list[Any], scope: _DiffOptions) -> ListDiff:
     pairs = _pair_by_key(old, new, _format_go_value)
-    added = [after for before, after in pairs if before is None] if want.changes else []
-    deleted = [before for before, after in pairs if after is None] if want.deletions else []
+    added = [after for before, after in pairs if before is None] if scope.changes else []
+    deleted = [before for before, after in pairs if after is None] if scope.deletions else []
     # kubectl sorts the old values before it compares them, so some equal lists get an order, too
-    moved = want.changes and sorted(old, key=_format_go_value) != new
+    moved = scope.changes and sorted(old, key=_format_go_value) != new
     return sorted(added, key=new.index), list(dict.fromkeys(deleted)), new if deleted or moved else []
 
 
@@ -144,13 +146,13 @@ def _pair_by_key(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> l
 def _merge_patches(schema: Schema, deletions: Object, changes: Object) -> Object:
     patch = dict(deletions)
     for name, value in changes.items():
-        have = patch.get(name)
-        if isinstance(have, dict) and isinstance(value, dict):
-            patch[name] = _merge_patches(schema.field(name)[0], have, value)
-        elif isinstance(have, list) and isinstance(value, list) and not name.startswith("$"):
+        earlier = patch.get(name)
+        if isinstance(earlier, dict) and isinstance(value, dict):
+            patch[name] = _merge_patches(schema.field(name)[0], earlier, value)
+        elif isinstance(earlier, list) and isinstance(value, list) and not name.startswith("$"):
             inner, rule = schema.field(name)
             order = changes.get(_ORDER + name) or deletions.get(_ORDER + name) or value
-            patch[name] = _merge_patch_items(inner, rule.key, have, value, order)
+            patch[name] = _merge_patch_items(inner, rule.key, earlier, value, order)
         else:
             patch[name] = value
     return patch
@@ -235,7 +237,7 @@ def _without_nulls(patch: Object) -> Object:
     return kept
 
 
-# ---- both ----
+# ---- both patch types ----
 
 
 def conflicting_fields(schema: Schema | None, left: Object, right: Object, path: str = "") -> Iterator[str]:

@@ -1,9 +1,9 @@
 """Moves an object from client-side to server-side apply.
 
 Server-side apply removes the fields that are gone from a configuration, but only those that its manager owns. After a
-client-side apply, they belong to another manager, so they would stay forever. Therefore kubectl gives them to the new
-one after the first server-side apply, and applies again. The annotation of the client-side apply gets a manager of its
-own, so that it stays, and users can go back.
+client-side apply, they belong to another manager, so they would stay forever. Therefore kubectl transfers them
+after the first server-side apply, and applies again. The last-applied annotation gets a separate manager, so that it
+survives and users can return to client-side apply.
 
 Sources: kubectl `pkg/cmd/apply/apply.go`; client-go `util/csaupgrade/upgrade.go`.
 """
@@ -94,24 +94,24 @@ def _last_applied_owners(item: Object, operation: str) -> list[Entry]:
 def transfer_ownership(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
     """Return managedFields in which the Update entries of manager `old` have become an Apply entry of `new`."""
 
-    def updated(entry: Entry) -> bool:
+    def is_old_update(entry: Entry) -> bool:
         return entry["manager"] == old and entry["operation"] == "Update" and not entry.get("subresource")
 
-    def applied(entry: Entry) -> bool:
+    def is_new_apply(entry: Entry) -> bool:
         return entry["manager"] == new and entry["operation"] == "Apply" and not entry.get("subresource")
 
-    at = next((at for at, entry in enumerate(entries) if applied(entry)), None)
+    at = next((at for at, entry in enumerate(entries) if is_new_apply(entry)), None)
     if at is None:
-        at = next((at for at, entry in enumerate(entries) if updated(entry)), None)
+        at = next((at for at, entry in enumerate(entries) if is_old_update(entry)), None)
     if at is None:
         return list(entries)
     target: Entry = entries[at] | {"manager": new, "operation": "Apply"}
-    same_version = (each for each in entries if updated(each) and each["apiVersion"] == target["apiVersion"])
+    same_version = (each for each in entries if is_old_update(each) and each["apiVersion"] == target["apiVersion"])
     other = next(same_version, None)
     if other is not None:
         target["fieldsV1"] = field_union(target["fieldsV1"], other["fieldsV1"])
     kept = [target if each is entries[at] else each for each in entries]
-    return [each for each in kept if not updated(each)]
+    return [each for each in kept if not is_old_update(each)]
 
 
 def field_union(left: Entry, right: Entry) -> Entry:

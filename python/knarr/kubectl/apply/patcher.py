@@ -33,7 +33,7 @@ class Patcher:
 
     session: Session
     place: Place
-    wanted: Object  # its new configuration
+    wanted: Object  # the object's new configuration
     query: Mapping[str, str]  # the parameters of the request
     patch: Object = field(default_factory=dict)  # what was sent last; empty if nothing had to change
     overwrite: bool = True  # whether to overwrite fields that others have changed
@@ -90,10 +90,9 @@ def two_way_patch(place: Place, old: Object, new: Object) -> tuple[str, Object]:
 
 
 def _strategic_or_merge_patch(
-    place: Place, by_schema: Callable[[Schema], Object], plain: Callable[[], Object]
+    place: Place, by_schema: Callable[[Schema], Object], without_schema: Callable[[], Object]
 ) -> tuple[str, Object]:
-    """A strategic patch if possible. Custom kinds have none, and a newer server may have fields whose lists we cannot
-    merge."""
+    """Prefer a strategic patch. Fall back to a merge patch for custom kinds, and for fields of a newer server."""
     resource = place.served.resource
     known = find_schema(resource.api_version, resource.kind)
     if known is not None:
@@ -101,4 +100,4 @@ def _strategic_or_merge_patch(
             return "strategic", by_schema(known)
         except UnknownField:
             pass
-    return "merge", plain()
+    return "merge", without_schema()

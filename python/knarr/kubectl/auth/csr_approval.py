@@ -57,7 +57,7 @@ def _find_requests(session: Session, line: Line) -> Iterator[Place]:
 
 
 def _add_condition(session: Session, place: Place, verb: str, condition: str) -> None:
-    """Add the condition, unless the request has it."""
+    """Add the condition to the signing request. If it is already there, only --force sends the request again."""
     for attempt in range(_ATTEMPTS + 1):
         request = session.get(place.path())
         status = request.setdefault("status", {})

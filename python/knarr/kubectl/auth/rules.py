@@ -52,7 +52,7 @@ def verbs_from_flags(flags: Flags) -> list[str]:
 
 
 def targets_from_flags(session: Session, flags: Flags) -> list[Target]:
-    """The resources of --resource, by the names that the server has for them."""
+    """The resources of --resource, resolved to the server's plural names and groups."""
     found: list[Target] = []
     for word in flags.resource:
         if word == "*":

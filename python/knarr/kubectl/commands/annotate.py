@@ -8,19 +8,19 @@ from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import dry_run, printer
-from knarr.kubectl.resource.builder import Item, documents, for_each
+from knarr.kubectl.printers.output import printer
+from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
     Changes,
-    is_single,
+    change_objects,
     show_list,
     split_arguments,
     validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import field_manager, record_cause, write_params
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.resource.mutation import field_manager, record_cause
+from knarr.kubectl.session import Object, Params, Session
 
 #: This annotation may always be overwritten, because it records the cause of the latest change.
 _CAUSE: Final = "kubernetes.io/change-cause"
@@ -40,19 +40,15 @@ def _annotate(session: Session, line: Line) -> None:
         message = "can not both modify and remove the following annotation(s) in the same command"
         raise CommandError(f"{message}: {', '.join(both)}")
     line = Line(flags, resources)
-    single = is_single(line)
-    if flags.resource_version and not single:
-        raise CommandError("--resource-version may only be used with a single resource")
-    params = write_params(flags)
 
-    def patch_object(item: Item) -> None:
+    def patch_object(item: Item, params: Params) -> None:
         old = without_version(item.object) if flags.resource_version else item.object
         show(session.patch(item.place.path(), "merge", two_way_merge_patch(old, changed(old)), params))
 
     def show_changed(item: Object) -> None:
         new = changed(item)
         if flags.list:
-            show_list(session, new, new["metadata"]["annotations"].items(), "annotations", single=single)
+            show_list(session, line, new, "annotations")
         else:
             show(new)
 
@@ -62,24 +58,18 @@ def _annotate(session: Session, line: Line) -> None:
         item = record_cause(session, item | {"metadata": dict(item["metadata"])})
         return changes.applied(item, "annotations", flags.resource_version)
 
-    if flags.local:
-        for _, item in documents(session, flags):
-            show_changed(item)
-    elif flags.list or dry_run(flags) == "client":
-        for_each(session, line, lambda item: show_changed(item.object))
-    else:
-        for_each(session, line, patch_object)
+    change_objects(session, line, patch_object, show_changed)
 
 
 def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:
-    have = item["metadata"].get("annotations") or {}
-    kept = "; ".join(
-        f"'{name}' already has a value ({have[name]})"
+    existing = item["metadata"].get("annotations") or {}
+    conflicts = "; ".join(
+        f"'{name}' already has a value ({existing[name]})"
         for name, value in new.items()
-        if have.get(name, value) != value and name != _CAUSE
+        if existing.get(name, value) != value and name != _CAUSE
     )
-    if kept:
-        raise CommandError(f"--overwrite is false but found the following declared annotation(s): {kept}")
+    if conflicts:
+        raise CommandError(f"--overwrite is false but found the following declared annotation(s): {conflicts}")
 
 
 COMMAND = Command(

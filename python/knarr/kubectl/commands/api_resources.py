@@ -8,11 +8,11 @@ from knarr.client.discovery import Served
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import NO_HEADERS, encode
+from knarr.kubectl.printers.output import NO_HEADERS, encode, unknown_format_error
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
-_FORMATS: Final = ("", "json", "name", "wide", "yaml")
+_FORMATS: Final = ("json", "name", "wide", "yaml")
 _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]
 
 
@@ -22,23 +22,16 @@ def _list_api_resources(session: Session, line: Line) -> None:
         raise line.usage_error(f"unexpected arguments: [{' '.join(line.words)}]")
     if flags.sort_by not in ("", "name", "kind"):
         raise CommandError("--sort-by accepts only name or kind")
-    if flags.output not in _FORMATS:
-        allowed = ",".join(_FORMATS[1:])
-        raise CommandError(
-            f'unable to match a printer suitable for the output format "{flags.output}", allowed formats are: {allowed}'
-        )
+    if flags.output and flags.output not in _FORMATS:
+        raise unknown_format_error(flags.output, _FORMATS)
     found = [each for each in session.served if each.preferred and each.verbs and _matches_filters(each, flags)]
     found.sort(key=lambda each: (_primary_sort_key(each, flags.sort_by), each.resource.plural))
     if flags.output == "name":
         session.say("".join(f"{each.resource.group_resource}\n" for each in found), end="")
         return
     if flags.output in ("json", "yaml"):
-        listed = {
-            "kind": "APIResourceList",
-            "apiVersion": "v1",
-            "groupVersion": "",
-            "resources": list(map(_to_api_resource, found)),
-        }
+        resources = list(map(_to_api_resource, found))
+        listed = {"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "", "resources": resources}
         session.say(encode(listed, flags.output, sort=False), end="")
         return
     wide = flags.output == "wide"

@@ -1,4 +1,4 @@
-"""kubectl completion: scripts that let a shell complete command lines. knarr.kubectl.completion has the words."""
+"""kubectl completion: scripts that let a shell complete command lines. knarr.kubectl.completion finds candidates."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from knarr.client.copy import Container, download, is_directory, upload
 from knarr.client.remote import STDOUT, CommandFailed
 from knarr.client.remote import Session as Remote
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.remote.streams import check_exit_code, connect, write_unbuffered
 from knarr.kubectl.session import Place, Session
@@ -58,10 +58,8 @@ def _cp(session: Session, line: Line) -> None:
         raise CommandError("filepath can not be empty")
     if not source.pod and not target.pod:
         raise CommandError("one of src or dest must be a remote file specification")
-    try:
+    with as_command_error(CommandFailed):
         ended = _download(session, source, target.path) if source.pod else _upload(session, source.path, target)
-    except CommandFailed as error:
-        raise CommandError(error.message) from None
     check_exit_code(session, ended)
 
 

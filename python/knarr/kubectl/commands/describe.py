@@ -1,4 +1,4 @@
-"""kubectl describe: prints what a person wants to know about objects."""
+"""kubectl describe: prints objects in readable form, with their events."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def _describe(session: Session, line: Line) -> None:
     errors: dict[str, Exception] = {}  # by their text, so that each is shown once
     printed = False
     for target in find_targets(session, line, lists=True):
-        for say in _descriptions(session, line, target):
+        for render in _descriptions(session, line, target):
             try:
-                message = say()
+                message = render()
             except (ApiError, CommandError) as error:
                 errors.setdefault(format_for_user(error), error)
             else:

@@ -23,7 +23,7 @@ from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, field_manager_name
 from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, Exit, format_for_user
+from knarr.kubectl.errors import CommandError, Exit, as_command_error, format_for_user
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import hide_managed_fields
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
@@ -31,7 +31,7 @@ from knarr.kubectl.resource.mutation import field_manager, require_name, warn_if
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 4
-_ERROR: Final = 2  # the exit code for errors; 1 means that there are differences
+_ERROR_EXIT_CODE: Final = 2  # the exit code for errors; 1 means that there are differences
 _MASK: Final = "***"
 
 
@@ -43,7 +43,7 @@ def _diff(session: Session, line: Line) -> None:
             code = _run_diff_program(live, merged)
     except (ApiError, CommandError, ConfigError, OSError) as error:
         session.warn(format_for_user(error))
-        raise Exit(_ERROR) from None
+        raise Exit(_ERROR_EXIT_CODE) from None
     if code:
         raise Exit(code)
 
@@ -103,11 +103,11 @@ def mask_secret(old: Object, new: Object) -> tuple[Object, Object]:
     before, after = old.get("data") or {}, new.get("data") or {}
     different = {name for name in before if name in after and before[name] != after[name]}
 
-    def hidden(item: Object, data: Mapping[str, Any], suffix: str) -> Object:
+    def masked(item: Object, data: Mapping[str, Any], suffix: str) -> Object:
         values = {name: _MASK + (suffix if name in different else "") for name in data}
         return item | ({"data": values} if values else {})
 
-    return hidden(old, before, " (before)"), hidden(new, after, " (after)")
+    return masked(old, before, " (before)"), masked(new, after, " (after)")
 
 
 def _save_object(folder: Path, place: Place, item: Object) -> None:
@@ -122,10 +122,8 @@ def _run_diff_program(live: str, merged: str) -> int:
     words = [program, live, merged, *(word for word in options if re.fullmatch(r"[a-zA-Z0-9=-]+", word))]
     if not program:
         words = ["diff", "-u", "-N", live, merged]
-    try:
+    with as_command_error(OSError, f'failed to run "{words[0]}": '):
         code = subprocess.run(words, check=False).returncode
-    except OSError as error:
-        raise CommandError(f'failed to run "{words[0]}": {error}') from None
     if code not in (0, 1):
         raise CommandError(f'failed to run "{words[0]}": exit status {code}')
     return code

@@ -52,11 +52,11 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
             session.say(f"evicting pod {_namespaced_name(pod)} (dry run)")
         return []
 
-    async def removed() -> list[Exception]:
+    async def remove_pods() -> list[Exception]:
         errors = remove(session.http, pods, _drain_options(flags), session.say, session.warn)
         return [CommandError(each) async for each in errors]
 
-    failures = session.finish(removed())
+    failures = session.finish(remove_pods())
     if failures:
         pending, _, _ = _select_pods(session, node, flags)
         if pending:

@@ -23,13 +23,13 @@ def _events(session: Session, line: Line) -> None:
     flags = line.flags
     if any(name.lower() not in ("normal", "warning") for name in flags.types):
         raise CommandError("valid --types are Normal or Warning")
-    about = _involved_object_selector(session, flags.for_) if flags.for_ else ""
+    selector = _involved_object_selector(session, flags.for_) if flags.for_ else ""
     show = format_printer(session, flags.output, sort=False) if flags.output else _table_printer(session)
     place = Place(session.kind("events.v1"), "" if flags.all_namespaces else session.namespace)
     if flags.watch:
-        return _watch(session, place, about, show)
+        return _watch(session, place, selector, show)
     found: list[Object] = []
-    for page in list_pages(session, place, flags, fieldSelector=about):
+    for page in list_pages(session, place, flags, fieldSelector=selector):
         found += [with_type_meta(each, page) for each in page["items"] or [] if _matches_types(session, each)]
     if not found:
         session.warn(
@@ -51,9 +51,9 @@ def _involved_object_selector(session: Session, text: str) -> str:
     return ",".join(f"involvedObject.{field}={value}" for field, value in wanted.items())
 
 
-def _watch(session: Session, place: Place, about: str, show: Printer) -> None:
+def _watch(session: Session, place: Place, selector: str, show: Printer) -> None:
     """Print existing events, then new ones. A watch without a resourceVersion delivers both."""
-    for kind, event in session.changes(place.path(), {"fieldSelector": about}):
+    for kind, event in session.changes(place.path(), {"fieldSelector": selector}):
         if kind != "DELETED" and _matches_types(session, event):
             show(event)
             sys.stdout.flush()

@@ -61,8 +61,8 @@ def _build_service(session: Session, flags: Flags, item: Object) -> Object:
         raise CommandError(f"unknown session affinity: {flags.session_affinity}")
     meta = item["metadata"]
     labels = parse_labels(flags.labels) if flags.labels else meta.get("labels")
-    made_meta = metadata(flags.name or meta["name"][:_NAME_LENGTH], labels=labels)
-    return new_object(session, SERVICES, made_meta, spec=spec, status={"loadBalancer": {}})
+    service_meta = metadata(flags.name or meta["name"][:_NAME_LENGTH], labels=labels)
+    return new_object(session, SERVICES, service_meta, spec=spec, status={"loadBalancer": {}})
 
 
 def pod_selector(item: Object) -> dict[str, str]:
@@ -107,7 +107,7 @@ def protocols_by_port(item: Object) -> dict[str, list[str]]:
 
 def _service_ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) -> list[Object]:
     """Build the Service's ports. They get names if there are several."""
-    made: list[Object] = []
+    service_ports: list[Object] = []
     for at, text in enumerate(ports, 1):
         port = parse_int_or_string(text)
         if isinstance(port, str):
@@ -117,8 +117,8 @@ def _service_ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) 
         for protocol in found:
             name = f"port-{at}" if len(ports) > 1 else ""
             name = f"port-{at}-{protocol.lower()}" if len(found) > 1 else name
-            made.append(non_empty(name=name) | {"protocol": protocol, "port": port, "targetPort": target})
-    return made
+            service_ports.append(non_empty(name=name) | {"protocol": protocol, "port": port, "targetPort": target})
+    return service_ports
 
 
 COMMAND = Command(

@@ -96,7 +96,7 @@ def _get_raw(session: Session, line: Line) -> None:
 
 
 def _print_tables(session: Session, targets: Sequence[Place]) -> None:
-    """Fetch everything first, because names are prefixed with their kind if there are several kinds."""
+    """Print the server's tables. All are fetched first, because names get a kind prefix if there are several kinds."""
     flags = session.flags
     responses, errors = _fetch_all(session, targets, accept=TABLE if flags.server_print else JSON)
     found = [(target, as_table(response)) for target, response in responses]

@@ -9,22 +9,22 @@ from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import dry_run, printer
-from knarr.kubectl.resource.builder import Item, documents, for_each
+from knarr.kubectl.printers.output import printer
+from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
     Changes,
-    is_single,
+    change_objects,
     show_list,
     split_arguments,
     validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import compact_json, field_manager, record_cause, write_params
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.resource.mutation import compact_json, field_manager, record_cause
+from knarr.kubectl.session import Object, Params, Session
 
-_VALUE: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
-_LENGTH: Final = 63
+_VALUE_PATTERN: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
+_VALUE_LENGTH_MAX: Final = 63
 
 
 def _label(session: Session, line: Line) -> None:
@@ -33,13 +33,8 @@ def _label(session: Session, line: Line) -> None:
     changes = _parse_changes(words)
     validate_arguments(flags, resources, changes, "label", "pod")
     line = Line(flags, resources)
-    single = is_single(line)
-    if flags.resource_version and not single:
-        raise CommandError("--resource-version may only be used with a single resource")
-    offline = flags.local or flags.list or dry_run(flags) == "client"
-    params = write_params(flags)
 
-    def patch_object(item: Item) -> None:
+    def patch_object(item: Item, params: Params) -> None:
         old, new = changed(item.object)
         labels = old["metadata"].get("labels") or {}
         for name in changes.remove:
@@ -51,7 +46,7 @@ def _label(session: Session, line: Line) -> None:
     def show_changed(item: Object) -> None:
         old, new = changed(item)
         if flags.list:
-            show_list(session, new, new["metadata"]["labels"].items(), "labels", single=single)
+            show_list(session, line, new, "labels")
         else:
             printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
@@ -62,11 +57,7 @@ def _label(session: Session, line: Line) -> None:
             item = without_version(item)
         return item, record_cause(session, changes.applied(item, "labels", flags.resource_version))
 
-    if flags.local:
-        for _, item in documents(session, flags):
-            show_changed(item)
-    else:
-        for_each(session, line, (lambda item: show_changed(item.object)) if offline else patch_object)
+    change_objects(session, line, patch_object, show_changed)
 
 
 def _parse_changes(words: list[str]) -> Changes:
@@ -89,12 +80,12 @@ def _parse_changes(words: list[str]) -> Changes:
 
 
 def _value_errors(value: str) -> list[str]:
-    problems = [f"must be no more than {_LENGTH} characters"] if len(value) > _LENGTH else []
-    if not re.fullmatch(_VALUE, value):
+    problems = [f"must be no more than {_VALUE_LENGTH_MAX} characters"] if len(value) > _VALUE_LENGTH_MAX else []
+    if not re.fullmatch(_VALUE_PATTERN, value):
         problems.append(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must "
             "start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for "
-            f"validation is '{_VALUE}')"
+            f"validation is '{_VALUE_PATTERN}')"
         )
     return problems
 

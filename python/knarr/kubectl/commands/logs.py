@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
@@ -22,7 +23,7 @@ from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pods_of, runn
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
-_ORDER: Final = ("initContainers", "containers", "ephemeralContainers")
+_CONTAINER_FIELDS: Final = ("initContainers", "containers", "ephemeralContainers")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
 
@@ -46,7 +47,7 @@ def _logs(session: Session, line: Line) -> None:
     if flags.pod_running_timeout <= 0:
         raise CommandError("--pod-running-timeout must be higher than zero")
     params = _query_params(flags)
-    item = None if flags.selector else _lookup(session, words[0])
+    item = None if flags.selector else _fetch_target(session, words[0])
     container = words[1] if len(words) == 2 else flags.container
     _validate_flags(flags, words, container)
     found = _select_pods(session, flags.selector) if item is None else _resolve_pods(session, item, flags)
@@ -107,10 +108,10 @@ def _since_time(text: str) -> str:
     raise CommandError(f'parsing time "{text}" as "2006-01-02T15:04:05Z07:00": cannot parse "{text}" as "2006"')
 
 
-# ---- which logs ----
+# ---- selecting containers ----
 
 
-def _lookup(session: Session, word: str) -> Item:
+def _fetch_target(session: Session, word: str) -> Item:
     try:
         return fetch_by_name(session, word)
     except NotFound as error:
@@ -140,7 +141,7 @@ def _resolve_pods(session: Session, item: Item, flags: Flags) -> list[Object]:
 def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[LogRequest]:
     flags, name = session.flags, pod["metadata"]["name"]
     if flags.all_containers:
-        names = [found["name"] for kind in _ORDER for found in pod["spec"].get(kind) or []]
+        names = [found["name"] for kind in _CONTAINER_FIELDS for found in pod["spec"].get(kind) or []]
     else:
         names = [container or _default_container(session, pod)]
     for chosen in names:
@@ -163,16 +164,13 @@ def _default_container(session: Session, pod: Object) -> str:
 # ---- printing ----
 
 
-class _Printer:
+class _Printer(AbstractContextManager["_Printer"]):
     """Prints a log by whole lines, so that several logs can be mixed."""
 
     def __init__(self, log: LogRequest, *, ignore_errors: bool) -> None:
         self._prefix = log.prefix
         self._ignore_errors = ignore_errors
         self._rest = b""
-
-    def __enter__(self) -> _Printer:
-        return self
 
     def add(self, chunk: bytes) -> None:
         *lines, self._rest = (self._rest + chunk).split(b"\n")

@@ -11,7 +11,7 @@ from knarr.files.documents import documents as documents_in
 from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, collect_errors, format_open_error, raise_all
+from knarr.kubectl.errors import CommandError, as_command_error, collect_errors, format_open_error, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, read_manifests
@@ -20,7 +20,7 @@ from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, 
 from knarr.kubectl.session import Object, Session
 
 _TYPES = ("json", "merge", "strategic")
-_UNSUPPORTED = 415
+_UNSUPPORTED_MEDIA_TYPE = 415
 
 
 def _patch(session: Session, line: Line) -> None:
@@ -34,7 +34,7 @@ def _patch(session: Session, line: Line) -> None:
         try:
             result = session.patch(item.place.path(flags.subresource), how, body, params)
         except ApiError as error:
-            if error.code != _UNSUPPORTED:
+            if error.code != _UNSUPPORTED_MEDIA_TYPE:
                 raise
             resource = item.place.served.resource
             kind = f"{resource.group}/{resource.version}, Kind={resource.kind}"
@@ -42,7 +42,9 @@ def _patch(session: Session, line: Line) -> None:
         show(item.object, patch_cause(session, item.place, params) or result)
 
     def show_patched(item: Object) -> None:
-        show(item, _patch_locally(item, how, body))
+        with as_command_error(JsonError):
+            parsed = json_loads(body) if isinstance(body, bytes) else body
+        show(item, patch_locally(item, parsed, how))
 
     def show(old: Object, new: Object) -> None:
         if flags.output or flags.template:
@@ -87,17 +89,8 @@ def _read_patch(session: Session, flags: Flags) -> Any:
         raise CommandError(f"unable to read patch file: {format_open_error(error)}") from None
     if text.lstrip().startswith(b"{"):
         return text
-    try:
+    with as_command_error(YamlError, f'unable to parse "{flags.patch}": '):
         return next(documents_in(text), None)
-    except YamlError as error:
-        raise CommandError(f'unable to parse "{flags.patch}": {error}') from None
-
-
-def _patch_locally(item: Object, how: str, body: Any) -> Object:
-    try:
-        return patch_locally(item, json_loads(body) if isinstance(body, bytes) else body, how)
-    except JsonError as error:
-        raise CommandError(str(error)) from None
 
 
 COMMAND = Command(

@@ -7,22 +7,18 @@ import socket
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.forward import Forwarder, check_access, listen
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.pods import fetch_by_name, pod_of, running_timeout
 
-
-class _Listener(NamedTuple):
-    socket: socket.socket
-    port: Port
+_Listener = tuple[socket.socket, Port]
 
 
 def _port_forward(session: Session, line: Line) -> None:
@@ -39,10 +35,8 @@ def _port_forward(session: Session, line: Line) -> None:
         raise CommandError(f"unable to forward port because pod is not running. Current status={phase}")
     where = parse_listen_addresses(flags.address)
     path = pod.place.path("portforward")
-    try:
+    with as_command_error(ApiError, "error upgrading connection: "):
         session.finish(check_access(session.http, path))
-    except ApiError as error:
-        raise CommandError(f"error upgrading connection: {error}") from None
     errors = SimpleQueue[str]()
 
     def fail(port: Port, reason: str) -> None:
@@ -73,7 +67,7 @@ def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) 
                 continue
             port = Port(listener.getsockname()[1], port.remote)
             write_unbuffered(f"Forwarding from {_join_host_port(address, port.local)} -> {port.remote}\n".encode())
-            found.append(_Listener(listener, port))
+            found.append((listener, port))
         if any(where[address] for address in errors) or (errors and not found):
             why = f"Listeners failed to create with the following errors: [{' '.join(errors.values())}]"
             session.warn(f"Unable to listen on port {port.local}: {why}")

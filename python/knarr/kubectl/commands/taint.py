@@ -61,10 +61,10 @@ def _print_result(session: Session, node: Object, done: str) -> None:
 
 def _split_arguments(words: list[str]) -> tuple[list[str], list[str]]:
     """Split the arguments into node names and taints."""
-    about = ["=" in word or ":" in word or word.endswith("-") for word in words]
-    first = about.index(True) if True in about else len(words)
-    if not all(about[first:]):
-        invalid = words[first + about[first:].index(False)]
+    is_taint = ["=" in word or ":" in word or word.endswith("-") for word in words]
+    first = is_taint.index(True) if True in is_taint else len(words)
+    if not all(is_taint[first:]):
+        invalid = words[first + is_taint[first:].index(False)]
         raise CommandError(f"all resources must be specified before taint changes: {invalid}")
     if not first:
         raise CommandError("one or more resources must be specified as <resource> <name>")

@@ -1,4 +1,4 @@
-"""The kubeconfig files that `config` shows and changes. Connecting with them is knarr.client.kubeconfig's work.
+"""The kubeconfig files that `config` shows and changes. To connect with them, see knarr.client.kubeconfig.
 
 Several files act as one. If a name occurs twice, the first entry counts. An entry is changed in the file that it is
 from; a new one goes into the first file that exists.
@@ -44,13 +44,15 @@ class Kubeconfigs:
         self.files = session.kubeconfigs
         self.explicit = bool(session.flags.kubeconfig)
         self.current = ""
-        self.rest: Object = {}
+        self.other_fields: Object = {}
         self.sections: dict[str, dict[str, Object]] = {section: {} for section in SECTIONS}
         self._origins: dict[tuple[str, str], Path] = {}
         for file in self.files:
             document = _read(file)
             self.current = self.current or document.get("current-context") or ""
-            self.rest = {key: document[key] for key in ("extensions", "preferences") if document.get(key)} | self.rest
+            self.other_fields = {
+                key: document[key] for key in ("extensions", "preferences") if document.get(key)
+            } | self.other_fields
             for section, entries in _entries_by_section(document).items():
                 for name, content in entries.items():
                     if name not in self.sections[section]:
@@ -64,7 +66,7 @@ class Kubeconfigs:
 
     def document(self) -> Object:
         """Return the merged kubeconfig as one document."""
-        return _build_document(self.rest | {"current-context": self.current}, self.sections)
+        return _build_document(self.other_fields | {"current-context": self.current}, self.sections)
 
     def folder(self, section: str, name: str) -> Path:
         """The directory against which an entry's relative file names are resolved."""
@@ -134,7 +136,7 @@ def _in_order(content: Object, fields: Mapping[str, Any]) -> Object:
 
 
 def _rewrite(file: Path, work: Callable[[Object, dict[str, dict[str, Object]]], object]) -> None:
-    """Rewrite a file, which may contain secrets. It is read again, because `put` may follow another change."""
+    """Read a file again, apply `work`, and write it back. A new file is private, because it may contain secrets."""
     with _locked(file):
         document = _read(file)
         sections = _entries_by_section(document)

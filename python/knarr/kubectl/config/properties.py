@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from knarr.client.kubeconfig_file import FIELDS
 from knarr.kubectl.config.files import Kubeconfigs
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.session import Object
 
 
@@ -58,10 +58,8 @@ def parse_value(kind: Any, text: str, *, raw: bool = False) -> object:
     if kind is bytes:
         if raw:
             return base64.b64encode(text.encode()).decode()
-        try:
+        with as_command_error(binascii.Error, "error decoding input value: "):
             base64.b64decode(text, validate=True)
-        except binascii.Error as error:
-            raise CommandError(f"error decoding input value: {error}") from None
     return text
 
 

@@ -9,10 +9,10 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_header, write_labels
+from knarr.kubectl.describe.subject import Subject, write_header
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import duration, format_labels, format_local_time
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import as_command_error
 from knarr.kubectl.session import Object
 
 _ACCOUNT = "kubernetes.io/service-account"
@@ -48,8 +48,7 @@ def _is_token(secret: Object, account: Subject) -> bool:
 @describes("rbac.authorization.k8s.io", "Role", events=None)
 @describes("rbac.authorization.k8s.io", "ClusterRole", events=None)
 def describe_role(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     rules = text.section("PolicyRule")
     rules.table(
         ("Resources", "Non-Resource URLs", "Resource Names", "Verbs"), policy_rule_rows(subject.item.get("rules") or ())
@@ -97,8 +96,7 @@ def _qualified_resource(group: str, resource: str) -> str:
 @describes("rbac.authorization.k8s.io", "RoleBinding", events=None)
 @describes("rbac.authorization.k8s.io", "ClusterRoleBinding", events=None)
 def describe_binding(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     bound = text.section("Role")
     bound.field("Kind", subject.item["roleRef"]["kind"])
     bound.field("Name", subject.item["roleRef"]["name"])
@@ -115,10 +113,8 @@ def describe_signing_request(subject: Subject, text: Text) -> None:
     from cryptography import x509
 
     spec = subject.spec
-    try:
+    with as_command_error(ValueError, "Error parsing CSR: "):
         request = x509.load_pem_x509_csr(a2b_base64(spec["request"]))
-    except ValueError as error:
-        raise CommandError(f"Error parsing CSR: {error}") from None
     text.field("Name", subject.name)
     text.field("Labels", format_labels(subject.meta.get("labels")))
     text.field("Annotations", format_labels(subject.meta.get("annotations")))

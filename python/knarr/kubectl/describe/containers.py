@@ -54,9 +54,9 @@ def _describe_basic_info(text: Text, container: Object, status: Object | None) -
     describe_seccomp(text, text.inside(), container)
 
 
-def describe_seccomp(text: Text, inside: Text, secured: Object) -> None:
+def describe_seccomp(text: Text, inside: Text, owner: Object) -> None:
     """Describe the seccomp profile of a container or pod spec. A localhost profile's name is written to `inside`."""
-    profile = (secured.get("securityContext") or {}).get("seccompProfile")
+    profile = (owner.get("securityContext") or {}).get("seccompProfile")
     if profile:
         text.field("SeccompProfile", profile["type"])
         if profile["type"] == "Localhost":
@@ -142,11 +142,8 @@ def _describe_environment(text: Text, container: Object, pod: Object | None) -> 
             inside.row(
                 named.get("name", ""), f"{kind}{prefix}", f"Optional: {format_value(named.get('optional', False))}"
             )
-    if not container.get("env"):
-        text.field("Environment")
-        return
-    inside = text.section("Environment")
-    for variable in container["env"]:
+    inside = text.list_section("Environment", container.get("env"))
+    for variable in container.get("env") or ():
         if variable.get("valueFrom"):
             cells = _describe_value_source(variable["valueFrom"], container, pod)
             if cells:

@@ -193,8 +193,7 @@ def _format_backend(subject: Subject, backend: Object) -> str:
 
 @describes("networking.k8s.io", "IngressClass")
 def describe_ingress_class(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     text.field("Controller", subject.spec.get("controller", ""))
     write_reference(text, "Parameters", subject.spec.get("parameters"))
 
@@ -204,8 +203,7 @@ def describe_ingress_class(subject: Subject, text: Text) -> None:
 
 @describes("networking.k8s.io", "ServiceCIDR", versions=("v1", "v1beta1"))
 def describe_service_cidr(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     text.field("CIDRs", join_values(subject.spec.get("cidrs")))
     if subject.status.get("conditions"):
         text.row("Status:")
@@ -223,8 +221,7 @@ def describe_conditions(text: Text, found: Sequence[Object]) -> None:
 
 @describes("networking.k8s.io", "IPAddress", versions=("v1", "v1beta1"))
 def describe_ip_address(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     parent = subject.spec.get("parentRef")
     if parent:
         inside = text.section("Parent Reference")

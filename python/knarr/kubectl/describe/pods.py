@@ -10,7 +10,7 @@ from knarr.kubectl.describe.containers import describe_containers, describe_reso
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, write_events, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, label_lines
+from knarr.kubectl.describe.values import age, annotation_lines, field_name, format_local_time, label_lines
 from knarr.kubectl.describe.volumes import describe_volumes
 from knarr.kubectl.session import Object, Session
 from knarr.pods import qos_class
@@ -29,8 +29,7 @@ def _pod_events(subject: Subject) -> list[Object]:
 def describe_pod(subject: Subject, text: Text) -> None:
     item, meta, spec, status = subject.item, subject.meta, subject.spec, subject.status
     write_names(subject, text)
-    if "priority" in spec:
-        text.field("Priority", spec["priority"])
+    text.if_present("Priority", spec, "priority")
     text.optional("Priority Class Name", spec.get("priorityClassName"))
     text.optional("Runtime Class Name", spec.get("runtimeClassName"))
     text.optional("Service Account", spec.get("serviceAccountName"))
@@ -41,24 +40,17 @@ def describe_pod(subject: Subject, text: Text) -> None:
     _describe_phase(subject, text)
     describe_seccomp(text, text, spec)
     text.field("IP", status.get("podIP", ""))
-    if status.get("podIPs"):
-        addresses = text.section("IPs")
-        for each in status["podIPs"]:
-            addresses.field("IP", each["ip"])
-    else:
-        text.field("IPs")
+    addresses = text.list_section("IPs", status.get("podIPs"))
+    for each in status.get("podIPs") or ():
+        addresses.field("IP", each["ip"])
     write_controlled_by(text, meta)
     text.optional("NominatedNodeName", status.get("nominatedNodeName"))
     if spec.get("resources"):
         describe_resources(text.section("Resources"), spec["resources"])
-    if spec.get("initContainers"):
-        describe_containers(
-            text, "Init Containers", spec["initContainers"], status.get("initContainerStatuses") or (), item
-        )
-    describe_containers(text, "Containers", spec["containers"], status.get("containerStatuses") or (), item)
-    if spec.get("ephemeralContainers"):
-        found = status.get("ephemeralContainerStatuses") or ()
-        describe_containers(text, "Ephemeral Containers", spec["ephemeralContainers"], found, item)
+    for title in ("Init Container", "Container", "Ephemeral Container"):
+        field = field_name(title)
+        if containers := spec.get(f"{field}s"):
+            describe_containers(text, f"{title}s", containers, status.get(f"{field}Statuses") or (), item)
     conditions = {each["type"]: each["status"] for each in status.get("conditions") or []}
     gates = [gate["conditionType"] for gate in spec.get("readinessGates") or []]
     _describe_conditions(text, "Readiness Gates", {gate: conditions.get(gate, "<none>") for gate in gates})

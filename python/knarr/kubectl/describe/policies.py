@@ -8,7 +8,7 @@ from knarr.client.errors import NotFound
 from knarr.codec import Quantity
 from knarr.kubectl.describe.network import describe_conditions
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, write_header, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import format_labels, join_values
 from knarr.kubectl.session import Object
@@ -29,8 +29,7 @@ _LIMITS = ("Type", "Resource", "Min", "Max", "Default Request", "Default Limit",
 
 @describes("", "Namespace", events=None)
 def describe_namespace(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     text.field("Status", subject.status.get("phase", ""))
     if subject.status.get("conditions"):
         describe_conditions(text, subject.status["conditions"])
@@ -117,10 +116,8 @@ def _format_like_limit(used: str, hard: str) -> str:
 def describe_disruption_budget(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     write_names(subject, text)
-    if "minAvailable" in spec:
-        text.field("Min available", spec["minAvailable"])
-    elif "maxUnavailable" in spec:
-        text.field("Max unavailable", spec["maxUnavailable"])
+    text.if_present("Min available", spec, "minAvailable")
+    text.if_present("Max unavailable", spec, "maxUnavailable")
     text.field("Selector", selector_text(spec["selector"]) or "<none>" if "selector" in spec else "<unset>")
     text.row("Status:")
     inside = text.inside(4)

@@ -1,4 +1,4 @@
-"""ConfigMaps and Secrets. A Secret's values stay secret."""
+"""Describes ConfigMaps and Secrets."""
 
 from __future__ import annotations
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, write_labels, write_probed_conditions
+from knarr.kubectl.describe.subject import Subject, write_header, write_probed_conditions
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import field_name, format_bool, format_labels, format_local_time, join_values
+from knarr.kubectl.describe.values import format_bool, format_labels, format_local_time, join_values
 from knarr.kubectl.describe.volumes import (
     describe_volume_source,
     format_access_modes,
@@ -15,14 +15,13 @@ from knarr.kubectl.describe.volumes import (
 )
 from knarr.kubectl.session import Object
 
-_DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
+_DEFAULT_KEYS = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
 
 
 @describes("", "PersistentVolume")
 def describe_persistent_volume(subject: Subject, text: Text) -> None:
     meta, spec = subject.meta, subject.spec
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     text.field("Finalizers", meta.get("finalizers") or [])
     text.field("StorageClass", storage_class(subject.item))
     text.field("Status", format_phase(subject.item))
@@ -80,20 +79,16 @@ def _pods_using_claim(subject: Subject) -> list[str]:
 def describe_storage_class(subject: Subject, text: Text) -> None:
     item, found = subject.item, subject.meta.get("annotations") or {}
     text.field("Name", subject.name)
-    text.field("IsDefaultClass", "Yes" if any(found.get(name) == "true" for name in _DEFAULT) else "No")
+    text.field("IsDefaultClass", "Yes" if any(found.get(name) == "true" for name in _DEFAULT_KEYS) else "No")
     text.field("Annotations", format_labels(found))
     text.field("Provisioner", item["provisioner"])
     text.field("Parameters", format_labels(item.get("parameters")))
     text.field("AllowVolumeExpansion", format_bool(item.get("allowVolumeExpansion")))
-    if item.get("mountOptions"):
-        inside = text.section("MountOptions")
-        for option in item["mountOptions"]:
-            inside.row(option)
-    else:
-        text.field("MountOptions")
-    for title in ("ReclaimPolicy", "VolumeBindingMode"):
-        if (field := field_name(title)) in item:
-            text.field(title, item[field])
+    inside = text.list_section("MountOptions", item.get("mountOptions"))
+    for option in item.get("mountOptions") or ():
+        inside.row(option)
+    text.if_present("ReclaimPolicy", item, "reclaimPolicy")
+    text.if_present("VolumeBindingMode", item, "volumeBindingMode")
     if item.get("allowedTopologies"):
         text.field("AllowedTopologies", "")
         for at, term in enumerate(item["allowedTopologies"]):
@@ -111,8 +106,7 @@ def describe_attributes_class(subject: Subject, text: Text) -> None:
 
 @describes("storage.k8s.io", "CSINode")
 def describe_csi_node(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    write_labels(subject, text)
+    write_header(subject, text, with_namespace=False)
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     spec = text.section("Spec")
     if subject.spec.get("drivers") is None:

@@ -62,7 +62,6 @@ class Subject:
 
 
 def find_events(subject: Subject) -> list[Object]:
-    """Find the object's Events."""
     return events_about(subject, kind=subject.item["kind"], uid=subject.meta.get("uid", ""))
 
 
@@ -88,8 +87,10 @@ def write_labels(subject: Subject, text: Text) -> None:
     text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 
-def write_header(subject: Subject, text: Text) -> None:
-    write_names(subject, text)
+def write_header(subject: Subject, text: Text, *, with_namespace: bool = True) -> None:
+    text.field("Name", subject.name)
+    if with_namespace:
+        text.field("Namespace", subject.namespace)
     write_labels(subject, text)
 
 

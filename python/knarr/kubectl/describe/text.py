@@ -37,9 +37,19 @@ class Text:
         if value:
             self.field(name, value)
 
+    def if_present(self, name: str, parent: dict[str, Any], key: str) -> None:
+        """Write a field if `parent` has the key, even if its value is zero or empty."""
+        if key in parent:
+            self.field(name, parent[key])
+
     def section(self, title: str) -> Text:
         """Write `Title:`, and return an indented Text for the section's body."""
         self.row(f"{title}:")
+        return self.inside()
+
+    def list_section(self, title: str, items: object) -> Text:
+        """Like `section`, but write `Title:  <none>` if there are no items."""
+        self.row(f"{title}:", *(() if items else ("<none>",)))
         return self.inside()
 
     def table(self, head: tuple[str, ...], rows: Iterable[Iterable[Any]]) -> None:

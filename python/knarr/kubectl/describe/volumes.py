@@ -1,4 +1,4 @@
-"""Volumes of pods and sources of PersistentVolumes. Most are a list of their fields."""
+"""Describes pod volumes and the sources of PersistentVolumes. Most types just list their fields."""
 
 from __future__ import annotations
 
@@ -141,10 +141,7 @@ _MISSING: Final[dict[str, object]] = {
 
 def describe_volumes(text: Text, found: Sequence[Object], step: int) -> None:
     """Describe a pod's volumes. Each level is indented by `step` spaces."""
-    if not found:
-        text.field("Volumes")
-        return
-    text.row("Volumes:")
+    text.list_section("Volumes", found)
     for volume in found:
         text.inside(step).row(f"{volume['name']}:")
         describe_volume_source(text.inside(2 * step), volume)
@@ -169,7 +166,7 @@ def describe_volume_source(text: Text, volume: Object, *, persistent: bool = Fal
     for title in titles:
         field = _FIELD_NAMES.get(title) or field_name(title)
         value = found.get(field, _MISSING.get(field, ""))
-        text.row(title if title == "ISCSIInterface" else f"{title}:", value)  # kubectl lacks its colon, too
+        text.row(title if title == "ISCSIInterface" else f"{title}:", value)  # kubectl omits this colon too
 
 
 def _format_secret_reference(secret: Object | None, persistent: bool) -> str:
@@ -229,8 +226,7 @@ def _describe_csi(text: Text, volume: Object) -> None:
     text.field("Type", "CSI (a Container Storage Interface (CSI) volume source)")
     text.field("Driver", volume["driver"])
     text.field("FSType", volume.get("fsType", ""))
-    if "volumeHandle" in volume:
-        text.field("VolumeHandle", volume["volumeHandle"])
+    text.if_present("VolumeHandle", volume, "volumeHandle")
     text.field("ReadOnly", volume.get("readOnly", False))
     # kubectl indents the values, too, except the first <none>
     attributes = [f"    {shorten(pair)}" for pair in label_lines(volume.get("volumeAttributes"))]
@@ -274,7 +270,7 @@ def storage_class(volume: Object) -> str:
 
 
 def write_claim_fields(text: Text, found: Object, *, template: bool = False) -> None:
-    """A PersistentVolumeClaim, or the template of one, which has neither a name nor a status."""
+    """Describe a PersistentVolumeClaim or a claim template, which has neither a name nor a status."""
     meta, spec, status = found.get("metadata") or {}, found["spec"], found.get("status") or {}
     indent = "    " if template else ""  # kubectl indents a template's labels and annotations twice
     if not template:

@@ -19,10 +19,10 @@ from knarr.kubectl.describe.values import (
     parse_timestamp,
 )
 from knarr.kubectl.describe.volumes import storage_class
+from knarr.kubectl.resource.mutation import without_template_hash
 from knarr.kubectl.session import Object
 from knarr.values import selector_text
 
-_HASH = "pod-template-hash"
 _INDEXES_WIDTH = 50
 
 
@@ -35,26 +35,26 @@ def _describe_conditions(subject: Subject, text: Text) -> None:
 
 @describes("", "ReplicationController")
 def describe_replication_controller(subject: Subject, text: Text) -> None:
-    spec, chosen = subject.spec, subject.spec.get("selector") or {}
+    spec, pod_selector = subject.spec, subject.spec.get("selector") or {}
     write_names(subject, text)
-    text.field("Selector", format_labels(chosen))
+    text.field("Selector", format_labels(pod_selector))
     write_labels(subject, text)
     text.field("Replicas", f"{subject.status.get('replicas', 0)} current / {spec.get('replicas', 0)} desired")
-    text.field("Pods Status", phase_counts(subject, ",".join(label_lines(chosen))))
+    text.field("Pods Status", phase_counts(subject, ",".join(label_lines(pod_selector))))
     describe_pod_template(text, spec["template"])
     _describe_conditions(subject, text)
 
 
 @describes("apps", "ReplicaSet")
 def describe_replica_set(subject: Subject, text: Text) -> None:
-    spec, chosen = subject.spec, selector_text(subject.spec["selector"])
+    spec, pod_selector = subject.spec, selector_text(subject.spec["selector"])
     write_names(subject, text)
-    text.field("Selector", chosen or "<none>")
+    text.field("Selector", pod_selector or "<none>")
     write_labels(subject, text)
     write_controlled_by(text, subject.meta)
     text.field("Replicas", f"{subject.status.get('replicas', 0)} current / {spec.get('replicas', 0)} desired")
     try:
-        text.field("Pods Status", phase_counts(subject, chosen))
+        text.field("Pods Status", phase_counts(subject, pod_selector))
     except ApiError as error:
         text.field("Pods Status", f"error in fetching pods: {error.message}")
     describe_pod_template(text, spec["template"])
@@ -94,15 +94,9 @@ def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
         return [], []
     own = [each for each in found if subject.controls(each)]
     own.sort(key=lambda each: (each["metadata"]["creationTimestamp"], each["metadata"]["name"]))
-    wanted = _without_hash(subject.spec["template"])
-    new = [each for each in own if _without_hash(each["spec"]["template"]) == wanted][:1]
+    wanted = without_template_hash(subject.spec["template"])
+    new = [each for each in own if without_template_hash(each["spec"]["template"]) == wanted][:1]
     return new, [each for each in own if each not in new]
-
-
-def _without_hash(pod: Object) -> Object:
-    meta = pod.get("metadata") or {}
-    labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != _HASH}
-    return pod | {"metadata": meta | {"labels": labels}}
 
 
 def _format_replica_sets(sets: list[Object]) -> str:
@@ -115,10 +109,10 @@ def _format_replica_sets(sets: list[Object]) -> str:
 
 @describes("apps", "StatefulSet")
 def describe_stateful_set(subject: Subject, text: Text) -> None:
-    spec, chosen = subject.spec, selector_text(subject.spec["selector"])
+    spec, pod_selector = subject.spec, selector_text(subject.spec["selector"])
     write_names(subject, text)
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
-    text.field("Selector", chosen)
+    text.field("Selector", pod_selector)
     write_labels(subject, text)
     text.field("Replicas", f"{spec.get('replicas', 0)} desired | {subject.status.get('replicas', 0)} total")
     strategy = spec.get("updateStrategy") or {}
@@ -126,18 +120,14 @@ def describe_stateful_set(subject: Subject, text: Text) -> None:
     rolling = strategy.get("rollingUpdate") or {}
     if "partition" in rolling:
         text.inside().field("Partition", rolling["partition"])
-        if "maxUnavailable" in rolling:
-            text.inside().field("MaxUnavailable", rolling["maxUnavailable"])
-    text.field("Pods Status", phase_counts(subject, chosen))
+        text.inside().if_present("MaxUnavailable", rolling, "maxUnavailable")
+    text.field("Pods Status", phase_counts(subject, pod_selector))
     describe_pod_template(text, spec["template"])
     _describe_claim_templates(text, spec.get("volumeClaimTemplates") or [])
 
 
 def _describe_claim_templates(text: Text, templates: list[Object]) -> None:
-    if not templates:
-        text.field("Volume Claims")
-        return
-    inside = text.section("Volume Claims")
+    inside = text.list_section("Volume Claims", templates)
     for claim in templates:
         meta, spec = claim["metadata"], claim["spec"]
         wanted = (spec.get("resources") or {}).get("requests") or {}
@@ -151,9 +141,9 @@ def _describe_claim_templates(text: Text, templates: list[Object]) -> None:
 
 @describes("apps", "DaemonSet")
 def describe_daemon_set(subject: Subject, text: Text) -> None:
-    spec, status, chosen = subject.spec, subject.status, selector_text(subject.spec["selector"])
+    spec, status, pod_selector = subject.spec, subject.status, selector_text(subject.spec["selector"])
     write_names(subject, text)
-    text.field("Selector", chosen)
+    text.field("Selector", pod_selector)
     text.field("Node-Selector", format_labels(spec["template"]["spec"].get("nodeSelector")))
     write_labels(subject, text)
     text.row(f"Desired Number of Nodes Scheduled: {status.get('desiredNumberScheduled', 0)}")
@@ -161,7 +151,7 @@ def describe_daemon_set(subject: Subject, text: Text) -> None:
     text.row(f"Number of Nodes Scheduled with Up-to-date Pods: {status.get('updatedNumberScheduled', 0)}")
     text.row(f"Number of Nodes Scheduled with Available Pods: {status.get('numberAvailable', 0)}")
     text.row(f"Number of Nodes Misscheduled: {status.get('numberMisscheduled', 0)}")
-    text.field("Pods Status", phase_counts(subject, chosen))
+    text.field("Pods Status", phase_counts(subject, pod_selector))
     describe_pod_template(text, spec["template"])
 
 
@@ -172,10 +162,12 @@ def describe_job(subject: Subject, text: Text) -> None:
     text.field("Selector", selector_text(spec.get("selector")))
     write_labels(subject, text)
     write_controlled_by(text, subject.meta)
-    _write_optional_fields(text, spec, {"Parallelism": "parallelism"})
+    text.if_present("Parallelism", spec, "parallelism")
     text.field("Completions", spec.get("completions", "<unset>"))
-    more = {"Completion Mode": "completionMode", "Suspend": "suspend", "Backoff Limit": "backoffLimit"}
-    _write_optional_fields(text, spec, more | {"TTL Seconds After Finished": "ttlSecondsAfterFinished"})
+    text.if_present("Completion Mode", spec, "completionMode")
+    text.if_present("Suspend", spec, "suspend")
+    text.if_present("Backoff Limit", spec, "backoffLimit")
+    text.if_present("TTL Seconds After Finished", spec, "ttlSecondsAfterFinished")
     start, end = status.get("startTime"), status.get("completionTime")
     if start:
         text.field("Start Time", format_local_time(start))
@@ -191,13 +183,6 @@ def describe_job(subject: Subject, text: Text) -> None:
     if spec.get("completionMode") == "Indexed":
         text.field("Completed Indexes", _truncate_indexes(status.get("completedIndexes", "")))
     describe_pod_template(text, spec["template"])
-
-
-def _write_optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
-    """Write those of the fields that are set."""
-    for title, field in fields.items():
-        if field in spec:
-            text.field(title, spec[field])
 
 
 def _truncate_indexes(found: str) -> str:
@@ -216,13 +201,13 @@ def describe_cron_job(subject: Subject, text: Text) -> None:
     text.field("Successful Job History Limit", spec.get("successfulJobsHistoryLimit", "<unset>"))
     text.field("Failed Job History Limit", spec.get("failedJobsHistoryLimit", "<unset>"))
     text.field("Starting Deadline Seconds", _format_seconds(spec.get("startingDeadlineSeconds")))
-    made = spec["jobTemplate"]["spec"]
-    text.field("Selector", selector_text(made["selector"]) if made.get("selector") else "<unset>")
-    text.field("Parallelism", made.get("parallelism", "<unset>"))
-    text.field("Completions", made.get("completions", "<unset>"))
-    if "activeDeadlineSeconds" in made:
-        text.field("Active Deadline Seconds", _format_seconds(made["activeDeadlineSeconds"]))
-    describe_pod_template(text, made["template"])
+    job_spec = spec["jobTemplate"]["spec"]
+    text.field("Selector", selector_text(job_spec["selector"]) if job_spec.get("selector") else "<unset>")
+    text.field("Parallelism", job_spec.get("parallelism", "<unset>"))
+    text.field("Completions", job_spec.get("completions", "<unset>"))
+    if "activeDeadlineSeconds" in job_spec:
+        text.field("Active Deadline Seconds", _format_seconds(job_spec["activeDeadlineSeconds"]))
+    describe_pod_template(text, job_spec["template"])
     last = status.get("lastScheduleTime")
     text.field("Last Schedule Time", format_local_time(last) if last else "<unset>")
     text.field("Active Jobs", join_values([each["name"] for each in status.get("active") or []]) or "<none>")

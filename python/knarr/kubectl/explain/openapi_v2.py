@@ -1,4 +1,4 @@
-"""`explain -o plaintext-openapiv2`: the format that kubectl had before, from the server's older OpenAPI document.
+"""`explain -o plaintext-openapiv2`: kubectl's format before 1.27, built from the OpenAPI v2 document.
 
 Source: kubectl `pkg/explain/formatter.go`, `model_printer.go` and `fields_printer.go`.
 """
@@ -34,9 +34,8 @@ class V2Explainer:
             raise CommandError(f'couldn\'t find resource for "{group}/{version}, Kind={kind}"')
         for name in path:
             schema = self._field_schema(schema, name)
-        return f"KIND:     {kind}\nVERSION:  {f'{group}/' if group else ''}{version}\n\n" + self._format_model(
-            schema, path
-        )
+        header = f"KIND:     {kind}\nVERSION:  {f'{group}/' if group else ''}{version}\n\n"
+        return header + self._format_model(schema, path)
 
     def _field_schema(self, schema: Object, name: str) -> Object:
         *_, inner = self._schema_chain(schema)
@@ -78,13 +77,13 @@ class V2Explainer:
         text = ""
         if path and (has_fields or chain[-1].get("type")):
             text = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type_name(schema)}>\n\n"
-        abouts = [each.get("description") or "" for each in chain]
-        parts = [("\n" if at else "") + _indent(about, _DESCRIPTION_INDENT) for at, about in enumerate(abouts) if about]
+        texts = [each.get("description") or "" for each in chain]
+        parts = [("\n" if at else "") + _indent(about, _DESCRIPTION_INDENT) for at, about in enumerate(texts) if about]
         text += "DESCRIPTION:\n" + ("".join(parts) or _indent("<empty>", _DESCRIPTION_INDENT))
         return text + ("\nFIELDS:\n" + self._format_fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
-    def _format_fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
-        """List a schema's fields. known: the enclosing schemas, to stop recursion."""
+    def _format_fields(self, schema: Object, indent: int, ancestors: tuple[int, ...]) -> str:
+        """List a schema's fields. ancestors: the enclosing schemas, to stop recursion."""
         text = ""
         properties = schema.get("properties") or {}
         for name in sorted(properties):
@@ -92,11 +91,9 @@ class V2Explainer:
             text += f"{' ' * indent}{name}\t<{self._type_name(field)}>"
             if self._recursive:
                 *_, inner = self._schema_chain(field)
-                text += "\n" + (
-                    ""
-                    if id(inner) in known
-                    else self._format_fields(inner, indent + _FIELD_INDENT, (*known, id(inner)))
-                )
+                text += "\n"
+                if id(inner) not in ancestors:
+                    text += self._format_fields(inner, indent + _FIELD_INDENT, (*ancestors, id(inner)))
             else:
                 text += " -required-\n" if name in schema.get("required", ()) else "\n"
                 text += _indent(field.get("description") or "", indent + _DESCRIPTION_INDENT - _FIELD_INDENT) + "\n"

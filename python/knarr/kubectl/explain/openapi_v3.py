@@ -2,7 +2,7 @@
 
 A schema may refer to others: `$ref` names one in the document, `allOf` has a list of them, and arrays and maps have one
 for their items. Descriptions and fields are collected from all of them. A schema may contain itself, so each function
-remembers the names that it comes from.
+tracks the references that it has already followed.
 
 Source: kubectl `pkg/explain/v2/templates/plaintext.tmpl`.
 """
@@ -33,25 +33,25 @@ class Explainer:
         self._document = document
         self._recursive = recursive
 
-    def text(self, schema: Object, path: Sequence[str], known: frozenset[str] = frozenset()) -> str:
+    def text(self, schema: Object, path: Sequence[str], visited: frozenset[str] = frozenset()) -> str:
         """The explanation of the field at a path, or "" if there is no such field."""
         name, resolved = self._resolve(schema)
         if not path:
             fields = self._format_fields(schema, 1)
             about = _indent(wrap(self._description(schema) or "<empty>", _WIDTH - 4), 4)
             return f"DESCRIPTION:\n{about}\n" + (f"FIELDS:\n{fields}" if fields else "")
-        if name in known:
+        if name in visited:
             return ""
         field = (resolved.get("properties") or {}).get(path[0])
         if field is not None:
             head = f"FIELD: {path[0]} <{self._type_name(field)}>\n{_format_enum(field)}\n\n" if len(path) == 1 else ""
             rest = self.text(field, path[1:])
             return head + rest if rest else ""
-        known |= {name} if name else set()
+        visited |= {name} if name else set()
         inner = resolved.get("items") or resolved.get("additionalProperties")
         if isinstance(inner, dict):
-            return self.text(inner, path, known)
-        return next(filter(None, (self.text(part, path, known) for part in resolved.get("allOf") or [])), "")
+            return self.text(inner, path, visited)
+        return next(filter(None, (self.text(part, path, visited) for part in resolved.get("allOf") or [])), "")
 
     def _resolve(self, schema: Object) -> tuple[str, Object]:
         """The schema that a `$ref` names. The name is "" if there is none."""
@@ -72,18 +72,18 @@ class Explainer:
         own = resolved.get("description")
         return (f"{own}\n" if own else "") + "".join(map(self._description, self._subschemas(resolved)))
 
-    def _format_fields(self, schema: Object, level: int, known: frozenset[str] = frozenset()) -> str:
+    def _format_fields(self, schema: Object, level: int, visited: frozenset[str] = frozenset()) -> str:
         name, resolved = self._resolve(schema)
-        if name in known:
+        if name in visited:
             return ""
-        known |= {name} if name else set()
+        visited |= {name} if name else set()
         properties = resolved.get("properties") or {}
         text = ""
         for field in sorted(properties):
             text += self._format_field(field, properties[field], level, required=field in resolved.get("required", ()))
             if self._recursive:
-                text += self._format_fields(properties[field], level + 1, known)
-        return text + "".join(self._format_fields(part, level, known) for part in self._subschemas(resolved))
+                text += self._format_fields(properties[field], level + 1, visited)
+        return text + "".join(self._format_fields(part, level, visited) for part in self._subschemas(resolved))
 
     def _format_field(self, name: str, schema: Object, level: int, *, required: bool) -> str:
         indent = "  " * level

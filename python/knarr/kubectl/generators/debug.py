@@ -1,4 +1,4 @@
-"""The containers and pods of `kubectl debug`, as values: nothing here talks to a server.
+"""Builds the containers and pods of `kubectl debug`, without a server. There are three styles:
 
     ephemeral   a new container in a running pod
     copy        a copy of a pod, with a new container or a changed one
@@ -36,8 +36,6 @@ _PROBES: Final = {"liveness": "livenessProbe", "readiness": "readinessProbe", "s
 
 @dataclass(frozen=True, slots=True)
 class DebugOptions:
-    """The options of `kubectl debug`."""
-
     profile: str
     image: str = ""
     command: Sequence[str] = ()
@@ -92,7 +90,7 @@ def copy_pod(options: DebugOptions, pod: Object, name: str, container: str) -> O
     kept = {key: value for key, value in pod["metadata"].items() if key in ("namespace", "labels", "annotations")}
     copy: Object = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **kept}, "spec": spec}
     if container:
-        changed = _changed_container(options, copy, container)
+        changed = _add_or_update_container(options, copy, container)
         _strip_copied_pod(copy, options)
         _apply_profiles(changed, options, "copy")
     return copy
@@ -114,7 +112,7 @@ def _new_container(options: DebugOptions, name: str) -> Object:
     return container
 
 
-def _changed_container(options: DebugOptions, pod: Object, name: str) -> Object:
+def _add_or_update_container(options: DebugOptions, pod: Object, name: str) -> Object:
     container = container_named(pod, name)
     if container is None:
         if not options.image:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
 from knarr.codec import JsonError, Quantity, QuantityError, json_dumps, json_loads
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, format_printer, printer
 from knarr.kubectl.resource.local_patch import patch_locally
@@ -68,6 +68,11 @@ def create(session: Session, resource: Resource, item: Object, failure: str = ""
     show(post_object(session, resource, item, failure))
 
 
+def create_new(session: Session, resource: Resource, meta: Object, failure: str = "", **fields: Any) -> None:
+    """Build an object from its metadata and top-level fields, and pass it to `create`."""
+    create(session, resource, new_object(session, resource, meta, **fields), failure)
+
+
 def typed_printer(session: Session, done: str) -> Printer:
     """Like `printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
     if session.flags.output == "json":
@@ -86,12 +91,12 @@ def post_object(session: Session, resource: Resource, item: Object, failure: str
     if dry_run(flags) == "client":
         return item
     try:
-        made: Object = session.ask("POST", resource.path(session.namespace), parameters, item)
+        stored: Object = session.ask("POST", resource.path(session.namespace), parameters, item)
     except ApiError as error:
         if not failure:
             raise
         raise CommandError(f"{failure}{error.message}") from None
-    return made
+    return stored
 
 
 # ---- parts of objects ----
@@ -145,10 +150,8 @@ def parse_quantities(text: str) -> dict[str, str]:
         name, equals, amount = part.partition("=")
         if not equals or "=" in amount:
             raise CommandError(f"Invalid argument syntax {part}, expected <resource>=<value>")
-        try:
+        with as_command_error(QuantityError):
             found[name] = str(Quantity(amount))
-        except QuantityError as error:
-            raise CommandError(str(error)) from None
     return found
 
 
@@ -162,10 +165,8 @@ def apply_overrides(item: Object, flags: Flags) -> Object:
     """The object with the changes of --overrides. Raises CommandError."""
     if not flags.overrides:
         return item
-    try:
+    with as_command_error(JsonError):
         patch = json_loads(flags.overrides)
-    except JsonError as error:
-        raise CommandError(str(error)) from None
     if flags.override_type not in ("json", "merge", "strategic"):
         raise CommandError(f"invalid override type: {flags.override_type}")
     return patch_locally(item, patch, flags.override_type)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.values import selector_requirements
 
 _OPERATORS: Final = {"in": "In", "notin": "NotIn", "!=": "NotIn", "exists": "Exists", "!": "DoesNotExist"}
@@ -15,10 +15,8 @@ _OPERATORS: Final = {"in": "In", "notin": "NotIn", "!=": "NotIn", "exists": "Exi
 
 def label_selector(text: str) -> dict[str, Any]:
     """A LabelSelector. Raises CommandError."""
-    try:
+    with as_command_error(ValueError, f'couldn\'t parse the selector string "{text}": '):
         requirements = selector_requirements(text)
-    except ValueError as error:
-        raise CommandError(f'couldn\'t parse the selector string "{text}": {error}') from None
     selector: dict[str, Any] = {"matchLabels": {}, "matchExpressions": []}
     for key, operator, values in requirements:
         if operator == "=":

@@ -20,7 +20,7 @@ class FunctionError(ValueError):
 
 
 def is_true(value: Any) -> bool:
-    """Zero and everything empty are false."""
+    """Whether `if` takes the value as true. Missing fields, zero and empty values are false."""
     return value is not MISSING and bool(value)
 
 

@@ -163,7 +163,7 @@ class Pipe(Operand):
     """A pipeline, such as `$x := .a | printf "%s"`."""
 
     commands: Sequence[Call]
-    declared: Sequence[str]  # the variables
+    declared: Sequence[str]  # the variables that receive the value
     assigns: bool  # `=` instead of `:=`
     at: int
     text: str
@@ -217,10 +217,8 @@ class Branch(Node):
 
 @dataclass(slots=True)
 class Range(Node):
-    """A `range` block."""
-
     pipe: Pipe
-    names: Sequence[str]  # the variables for the item, or for its index and itself
+    names: Sequence[str]  # the variables for the item, or for the index and the item
     body: Sequence[Node]
     otherwise: Sequence[Node]
 

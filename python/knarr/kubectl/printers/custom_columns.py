@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.kits.text.gofmt import format_value
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.printers.output import Printer, items_of
 from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Session
@@ -20,10 +20,8 @@ def custom_columns_printer(session: Session, output: str) -> Printer:
     if not argument:
         raise CommandError("custom-columns format specified but no custom columns given")
     pairs = _read_column_file(session, argument) if name == "custom-columns-file" else _parse_column_spec(argument)
-    try:
+    with as_command_error(PathError):
         paths = [JsonPath(normalize_path(path)) for _, path in pairs]
-    except PathError as error:
-        raise CommandError(str(error)) from None
     table = Table()
     heads = [] if session.flags.no_headers and name == "custom-columns" else [[head for head, _ in pairs]]
 

@@ -68,10 +68,7 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FOR
     """The printer for an output format. `sort` sorts the fields in JSON. Raises CommandError."""
     name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
     if name not in allowed:
-        formats = ",".join(sorted(allowed))
-        raise CommandError(
-            f'unable to match a printer suitable for the output format "{output}", allowed formats are: {formats}'
-        )
+        raise unknown_format_error(output, allowed)
     if name == "name":
         return lambda item: session.say("".join(f"{name_of(each)}\n" for each in items_of(item)), end="")
     if name in ("json", "yaml"):
@@ -80,6 +77,11 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FOR
 
     template = templates.compile_template(session, name, argument or session.flags.template)
     return lambda item: session.say(template(item), end="")
+
+
+def unknown_format_error(output: str, allowed: tuple[str, ...]) -> CommandError:
+    problem = f'unable to match a printer suitable for the output format "{output}"'
+    return CommandError(f"{problem}, allowed formats are: {','.join(sorted(allowed))}")
 
 
 def _encoding_printer(session: Session, name: str, *, sort: bool) -> Printer:

@@ -1,4 +1,4 @@
-"""Sorts so that equal items end in the order that kubectl prints. Events are often equal: their times are seconds.
+"""Sorts so that equal items end in the order that kubectl prints. Ties are common: event times are whole seconds.
 
 kubectl uses Go's sort.Sort, which is pattern-defeating quicksort (Orson Peters, 2021) and not stable. The thresholds
 and the order of comparisons here are Go's, because each of them decides where equal items go.

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.codec import Quantity, QuantityError
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object
 
@@ -29,20 +29,18 @@ def sort_objects(items: list[Object], path: str) -> None:
     items[:] = _sorted_by_field(items, items, path)
 
 
-def _sorted_by_field(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
-    """Sort `things` by a field of the corresponding objects. Objects without the field come first."""
-    if not things:
+def _sorted_by_field(entries: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
+    """Sort `entries` by a field of the corresponding objects. Objects without the field come first."""
+    if not entries:
         return []
-    try:
+    with as_command_error(PathError):
         field = normalize_path(path)
         parsed = JsonPath(field)
         found = [parsed.find(item) for item in objects]
-    except PathError as error:
-        raise CommandError(str(error)) from None
     keys = [_sort_key(values[0][0]) if values and values[0] else None for values in found]
     if not any(keys):
         raise CommandError(f'couldn\'t find any field with path "{field}" in the list of objects')
-    return [things[at] for at in pdqsorted(range(len(things)), lambda left, right: _less(keys[left], keys[right]))]
+    return [entries[at] for at in pdqsorted(range(len(entries)), lambda left, right: _less(keys[left], keys[right]))]
 
 
 class _SortKey(NamedTuple):

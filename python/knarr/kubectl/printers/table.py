@@ -1,4 +1,4 @@
-"""Prints the tables that the server makes of objects.
+"""Prints the server's Table responses.
 
 Source: cli-runtime `pkg/printers/tableprinter.go`.
 """
@@ -14,7 +14,7 @@ from knarr.kubectl.session import Object, Place, Session
 
 
 def as_table(response: Object) -> Object:
-    """The server's table, or one with name and age for an object or a list."""
+    """Return a Table response unchanged. For an object or list, build a table with name and age."""
     if "rows" in response or response.get("kind") == "Table":
         return response
     from knarr.kubectl.describe.values import age

@@ -30,7 +30,7 @@ def align(text: str, minimum: int = 0, padding: int = 2) -> str:
 
 
 class Table:
-    """Rows that are printed over time. Columns never become narrower, so that later rows match earlier ones."""
+    """Aligns rows that arrive in batches, as in a watch. Columns never shrink, so later rows match earlier ones."""
 
     def __init__(self, minimum: int = 6, padding: int = 3) -> None:
         self._minimum, self._padding = minimum, padding

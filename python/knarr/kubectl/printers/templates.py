@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from knarr.kits.text.gofmt import format_go_syntax, format_value, quoted
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.session import Object, Session
 
 _FROM_FILE: Final = ("jsonpath-file", "go-template-file", "templatefile")
@@ -38,10 +38,8 @@ def compile_template(session: Session, name: str, argument: str) -> Template:
 def _compile_jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
     from knarr.client.jsonpath import JsonPath, PathError
 
-    try:
+    with as_command_error(PathError, f"error parsing jsonpath {template}, "):
         path = JsonPath(template, allow_missing=allow_missing)
-    except PathError as error:
-        raise CommandError(f"error parsing jsonpath {template}, {error}") from None
 
     def show(item: Object) -> str:
         try:
@@ -59,10 +57,8 @@ def _compile_jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> T
 def _compile_go_template(session: Session, template: str, allow_missing: bool) -> Template:
     from knarr.kubectl.gotemplate import Template, TemplateError
 
-    try:
+    with as_command_error(TemplateError, f"error parsing template {template}, template: output:"):
         compiled = Template(template, allow_missing=allow_missing)
-    except TemplateError as error:
-        raise CommandError(f"error parsing template {template}, template: output:{error}") from None
 
     def show(item: Object) -> str:
         try:

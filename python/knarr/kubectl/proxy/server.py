@@ -61,22 +61,16 @@ def _matches(patterns: Patterns, text: str) -> bool:
     return any(pattern.search(text) for pattern in patterns)
 
 
+@dataclass
 class Server:
-    """The proxy server. Both prefixes begin and end with a slash. Without a filter, it accepts every request."""
+    """The proxy server. Both prefixes begin and end with a slash."""
 
-    def __init__(
-        self,
-        upstream: Tunnel,
-        filter: Filter | None,
-        *,
-        api_prefix: str,
-        server_path: str,
-        files: Path | None,
-        static_prefix: str,
-    ) -> None:
-        self._upstream, self._filter = upstream, filter
-        self._api_prefix, self._server_path = api_prefix, server_path
-        self._files, self._static_prefix = files, static_prefix
+    upstream: Tunnel
+    filter: Filter | None  # None accepts every request
+    api_prefix: str
+    server_path: str  # prepended to the path of each forwarded request
+    files: Path | None  # the folder that is served under `static_prefix`
+    static_prefix: str
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one connection."""
@@ -99,30 +93,30 @@ class Server:
         clean += "/" if path.endswith("/") and clean != "/" else ""
         if clean != path:  # redirect, so that `/x/../api` cannot bypass the filter
             return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", quote(clean))])
-        if self._files is not None and path.startswith(self._static_prefix):
-            return _send_file(writer, method, self._files, path.removeprefix(self._static_prefix))
-        if not path.startswith(self._api_prefix):
+        if self.files is not None and path.startswith(self.static_prefix):
+            return _send_file(writer, method, self.files, path.removeprefix(self.static_prefix))
+        if not path.startswith(self.api_prefix):
             return _respond(writer, HTTPStatus.NOT_FOUND)
-        if not self._api_prefix.startswith("/api"):
-            path = f"/{path.removeprefix(self._api_prefix)}"
+        if not self.api_prefix.startswith("/api"):
+            path = f"/{path.removeprefix(self.api_prefix)}"
         host = re.sub(r":\d*$", "", head.get("host"))
-        if self._filter is not None and not self._filter.accepts(method, path, host):
+        if self.filter is not None and not self.filter.accepts(method, path, host):
             return _respond(writer, HTTPStatus.FORBIDDEN)
-        target = quote(self._server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
+        target = quote(self.server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
         try:
             await self._forward(HttpHead((method, target, "HTTP/1.1"), head.headers), reader, writer)
         except (OSError, EOFError, ValueError) as error:
             _respond(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
 
     async def _forward(self, head: HttpHead, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        from_server, to_server, identity = await self._upstream.open()
+        from_server, to_server, identity = await self.upstream.open()
         tasks: list[asyncio.Task[None]] = []
         try:
             upgrade = "upgrade" in head.get("connection").lower()
             if head.get("authorization"):
                 identity = [header for header in identity if header[0] != "Authorization"]
             connection = "Upgrade, close" if upgrade else "close"
-            own = [("Host", self._upstream.host), ("Connection", connection), *identity]
+            own = [("Host", self.upstream.host), ("Connection", connection), *identity]
             to_server.write(head.with_headers(own))
             sending = asyncio.create_task(_send_body(head, reader, to_server))
             tasks.append(sending)
@@ -177,7 +171,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter | Non
             size = None if size is None else size - len(data)
 
 
-# ---- own responses ----
+# ---- responses that the proxy generates ----
 
 
 def _respond(

@@ -1,4 +1,4 @@
-"""`run` with a session: waits for the new pod, connects to it, and ends with its exit code."""
+"""`run --attach`: waits for the new pod, connects to it, and ends with its exit code."""
 
 from __future__ import annotations
 

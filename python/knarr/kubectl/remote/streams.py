@@ -1,6 +1,6 @@
 """Sessions with a command in a container, with the user's own streams and terminal.
 
-    main thread     what the command prints  -->  standard output, standard error; at last its exit code
+    main thread     what the command prints  -->  standard output, standard error; finally its exit code
     second thread   standard input, the size of the window  -->  the command
 
 Both threads block, so no event loop is needed. The second one waits for standard input and for a pipe at the same time.
@@ -15,7 +15,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, TextIO
 
 from knarr.client.errors import ApiError
@@ -23,7 +23,7 @@ from knarr.client.remote import STDERR, STDOUT, CommandFailed, open_session
 from knarr.client.remote import Session as Remote
 from knarr.client.wire import each, finish
 from knarr.client.workloads import container_named, default_container
-from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.errors import CommandError, Exit, as_command_error
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.session import Place, Session
 
@@ -117,12 +117,10 @@ def connect(
 def _print_remote_output(remote: Remote) -> None:
     """Copy the command's output to the same local streams. Raises CommandError if it could not be started."""
     streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
-    try:
+    with as_command_error(CommandFailed):
         while (message := finish(remote.read())) is not None:
             channel, data = message
             write_unbuffered(data, streams[channel])
-    except CommandFailed as error:
-        raise CommandError(error.message) from None
 
 
 def check_exit_code(session: Session, remote: Remote) -> None:
@@ -182,13 +180,13 @@ class _StdinForwarder:
 
     def __init__(self, remote: Remote, *, tty: bool, redraw: bool) -> None:
         self._remote = remote
-        self._sizes = tty and sys.stdout.isatty()
+        self._sends_window_size = tty and sys.stdout.isatty()
         self._redraw = redraw
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def __enter__(self) -> None:
         self._pipe, self._writer = os.pipe()
-        if self._sizes:
+        if self._sends_window_size:
             os.set_blocking(self._writer, False)
             # Python writes the number of each signal that has a handler into the pipe
             signal.signal(signal.SIGWINCH, lambda number, frame: None)
@@ -196,7 +194,7 @@ class _StdinForwarder:
         self._thread.start()
 
     def __exit__(self, *exc: object) -> None:
-        if self._sizes:
+        if self._sends_window_size:
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGWINCH, signal.SIG_DFL)
         os.write(self._writer, bytes([_END]))
@@ -206,17 +204,14 @@ class _StdinForwarder:
             os.close(self._writer)
 
     def _run(self) -> None:
-        try:
-            if self._sizes:
+        with suppress(ApiError, OSError):  # the command has ended without reading everything, or the terminal is gone
+            if self._sends_window_size:
                 if self._redraw:
                     self._resize(1)
                 self._resize()
-            self._send()
-        except (ApiError, OSError):
-            # the command has ended without reading everything, or the terminal is gone
-            return
+            self._forward_input()
 
-    def _send(self) -> None:
+    def _forward_input(self) -> None:
         keyboard = sys.stdin.fileno()
         sources = [self._pipe, keyboard]
         while True:

@@ -17,7 +17,7 @@ from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import SUFFIXES, flatten, manifest_files
 from knarr.files.documents import documents as read_documents
-from knarr.kubectl.errors import AggregateError, CommandError, join_messages, raise_all
+from knarr.kubectl.errors import CommandError, collect_errors, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause
 from knarr.kubectl.session import JSON, Object, Params, Place, Session
@@ -286,7 +286,7 @@ def _check_types(item: Any, source: str) -> None:
                 check(text, str, field, "string")
 
 
-# ---- both ----
+# ---- from arguments or files ----
 
 
 def find_targets(
@@ -314,23 +314,15 @@ def find_places(
 
 def for_each(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
     """Fetch each object that the command line names, and call `work` with it. An error does not stop the others.
-    Returns how many there were. Raises the errors."""
+    Returns the number of objects, or raises all errors at the end."""
     errors: list[Exception] = []
     count = 0
     for place in find_places(session, line, lists=lists, errors=errors):
-        try:
-            items = fetch(session, place, line.flags)
-        except (ApiError, CommandError) as error:
-            errors.append(error)
-            continue
-        for item in items:
-            count += 1
-            try:
-                work(item)
-            except (ApiError, CommandError) as error:
-                errors.append(error)
-            except AggregateError as several:
-                errors += several.errors
+        with collect_errors(errors):
+            for item in fetch(session, place, line.flags):
+                count += 1
+                with collect_errors(errors):
+                    work(item)
     raise_all(errors)
     return count
 

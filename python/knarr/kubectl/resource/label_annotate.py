@@ -5,16 +5,25 @@ Sources: kubectl `pkg/cmd/label/label.go`, `pkg/cmd/annotate/annotate.go`, and G
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, without_metadata
-from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
-from knarr.kubectl.resource.mutation import RECORD
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.resource.builder import (
+    ALL,
+    ALL_NAMESPACES,
+    FIELD_SELECTOR,
+    FILES,
+    SELECTOR,
+    Item,
+    documents,
+    for_each,
+)
+from knarr.kubectl.resource.mutation import RECORD, write_params
+from knarr.kubectl.session import Object, Params, Session
 
 METADATA_FLAGS: Final = (
     *PRINT,
@@ -51,6 +60,23 @@ def without_version(item: Object) -> Object:
     return without_metadata(item, "resourceVersion")
 
 
+def change_objects(
+    session: Session, line: Line, patch: Callable[[Item, Params], None], preview: Callable[[Object], None]
+) -> None:
+    """Call `patch` with each object and the request's parameters, or `preview` if the flags ask not to write."""
+    flags = line.flags
+    if flags.resource_version and not _is_single(line):
+        raise CommandError("--resource-version may only be used with a single resource")
+    params = write_params(flags)
+    if flags.local:
+        for _, item in documents(session, flags):
+            preview(item)
+    elif flags.list or dry_run(flags) == "client":
+        for_each(session, line, lambda item: preview(item.object))
+    else:
+        for_each(session, line, lambda item: patch(item, params))
+
+
 def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
     """The words that name objects, and those that are changes: `a=b` or `a-`. Raises CommandError."""
     changes = [word for word in words if ("=" in word and word[0] != "=") or (word.endswith("-") and word != "-")]
@@ -82,7 +108,7 @@ def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes,
         raise CommandError(f"at least one {what} update is required")
 
 
-def is_single(line: Line) -> bool:
+def _is_single(line: Line) -> bool:
     """Whether the command line can only mean one object."""
     flags, words = line.flags, line.words
     if flags.filename:
@@ -92,11 +118,12 @@ def is_single(line: Line) -> bool:
     return not selected and len(words) == (1 if "/" in words[0] else 2) and "," not in words[0]
 
 
-def show_list(session: Session, item: Object, values: Iterable[tuple[str, str]], what: str, *, single: bool) -> None:
+def show_list(session: Session, line: Line, item: Object, what: str) -> None:
+    """Print the object's `labels` or `annotations` for --list."""
     indent = ""
-    if not single:
+    if not _is_single(line):
         group = item["apiVersion"].rpartition("/")[0]
         session.say(f"Listing {what} for {item['kind']}.{group}/{item['metadata']['name']}:")
         indent = " "
-    for name, value in sorted(values):
+    for name, value in sorted(item["metadata"][what].items()):
         session.say(f"{indent}{name}={value}")

@@ -33,12 +33,12 @@ SET_FLAGS: Final = (
 )
 CONTAINERS: Final = Flag("containers", "The containers to change; * stands for any letters.", "*", short="c")
 
-#: The path of the pod spec in each kind of workload.
 _TEMPLATE: Final = ("spec", "template", "spec")
+#: The path of the pod spec in each kind of workload.
 _POD_SPECS: Final = dict.fromkeys(
     ("Deployment", "DaemonSet", "ReplicaSet", "ReplicationController", "StatefulSet", "Job"), _TEMPLATE
 ) | {"Pod": ("spec",), "CronJob": ("spec", "jobTemplate", *_TEMPLATE)}
-_LOCAL: Final = """error: you must specify resources by --filename when --local is set.
+_LOCAL_NEEDS_FILES: Final = """error: you must specify resources by --filename when --local is set.
 Example resource specifications include:
    '-f rsrc.yaml'
    '--filename=rsrc.json'"""
@@ -106,7 +106,7 @@ def set_fields(
 
 def _set_local(session: Session, flags: Flags, resources: list[str], change: Change, show: Printer) -> None:
     if resources or not flags.filename:
-        raise CommandError(_LOCAL)
+        raise CommandError(_LOCAL_NEEDS_FILES)
     errors: list[Exception] = []
     for source, document in documents(session, flags):
         try:

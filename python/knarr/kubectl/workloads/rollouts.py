@@ -11,12 +11,12 @@ from typing import Any, Final, NamedTuple
 from knarr.client.resources import CONTROLLER_REVISIONS, REPLICA_SETS
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
+from knarr.kubectl.resource.mutation import without_template_hash
 from knarr.kubectl.session import Object, Place, Session
 from knarr.values import selector_text
 
 CAUSE: Final = "kubernetes.io/change-cause"
 REVISION: Final = "deployment.kubernetes.io/revision"
-HASH: Final = "pod-template-hash"
 
 #: Kinds that run pods, but have no revisions.
 _KINDS_WITHOUT_REVISIONS: Final = ("CronJob", "Job", "Pod", "ReplicaSet", "ReplicationController")
@@ -129,8 +129,6 @@ def _check_strategy(item: Object) -> None:
 
 
 class Revision(NamedTuple):
-    """A revision of a workload."""
-
     number: int
     template: Object  # the pod template
     source: Object  # the object that stores the revision
@@ -177,10 +175,9 @@ def describe_template(template: Object) -> str:
 
 def same_template(left: Object, right: Object) -> bool:
     """Whether two templates make the same pods. The hash of a ReplicaSet does not count."""
-    return _without_hash_label(left) == _without_hash_label(right)
+    return _normalize_template(left) == _normalize_template(right)
 
 
-def _without_hash_label(template: Object) -> Object:
+def _normalize_template(template: Object) -> Object:
     meta = {key: value for key, value in (template.get("metadata") or {}).items() if value}
-    labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
-    return template | {"metadata": meta | {"labels": labels}}
+    return without_template_hash(template | {"metadata": meta})

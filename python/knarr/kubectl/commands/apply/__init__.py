@@ -39,7 +39,7 @@ from knarr.kubectl.resource.mutation import (
 from knarr.kubectl.session import Object, Place, Session
 
 _DELETE_TIMEOUT_SECONDS: Final = 300.0  # how long --force waits for a deletion, in seconds
-_CONFLICT: Final = """
+_CONFLICT_ADVICE: Final = """
 Please review the fields above--they currently have other managers. Here
 are the ways you can resolve this warning:
 * If you intend to manage all of these fields, please re-run the apply
@@ -123,7 +123,7 @@ def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) 
     try:
         result = send()
     except Conflict as error:
-        raise CommandError(error.message + _CONFLICT) from None
+        raise CommandError(error.message + _CONFLICT_ADVICE) from None
     result, again = migrate_to_server_side(session, place, result, params)
     if again:
         try:
@@ -181,7 +181,7 @@ def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, s
 
 
 def _recreate(session: Session, item: Item, live: Object, wanted: Object, params: Mapping[str, str]) -> Object:
-    """Delete the object and create it anew. If that fails, create the old one again."""
+    """Delete and recreate the object. If the server rejects the new version, restore the old one."""
     flags = session.flags
     uid = delete_object(session, item.place, DeleteOptions.of(session, flags))
     wait_for_deletions(session, [(item.place, uid)], flags.timeout or _DELETE_TIMEOUT_SECONDS)

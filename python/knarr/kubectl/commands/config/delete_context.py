@@ -1,7 +1,5 @@
 """kubectl config delete-context"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import delete_entry
 

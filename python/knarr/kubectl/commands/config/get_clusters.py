@@ -1,7 +1,5 @@
 """kubectl config get-clusters"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import list_entries
 

@@ -14,14 +14,14 @@ from knarr.kubectl.auth.rules import (
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument
 from knarr.kubectl.session import Object, Session
 
 
 def _create_cluster_role(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
     fields = _aggregation_fields(flags) if flags.aggregation_rule else {"rules": _rules_from_flags(session, flags)}
-    create(session, CLUSTER_ROLES, new_object(session, CLUSTER_ROLES, metadata(name), **fields))
+    create_new(session, CLUSTER_ROLES, metadata(name), **fields)
 
 
 def _aggregation_fields(flags: Flags) -> Object:
@@ -43,13 +43,13 @@ def _rules_from_flags(session: Session, flags: Flags) -> list[Object]:
         raise CommandError("at least one verb must be specified")
     if not flags.resource and not urls:
         raise CommandError("one of resource or nonResourceURL must be specified")
-    wanted = targets_from_flags(session, flags) if flags.resource else []
+    wanted = targets_from_flags(session, flags)
     if wanted:
         validate_verbs(session, allowed, wanted)
     if urls:
         _check_urls(allowed, urls)
-    made = build_policy_rules(allowed, wanted, flags.resource_name)
-    return [*made, {"verbs": allowed, "nonResourceURLs": urls}] if urls else made
+    resource_rules = build_policy_rules(allowed, wanted, flags.resource_name)
+    return [*resource_rules, {"verbs": allowed, "nonResourceURLs": urls}] if urls else resource_rules
 
 
 def _check_urls(allowed: list[str], urls: list[str]) -> None:

@@ -5,15 +5,7 @@ from __future__ import annotations
 from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import (
-    CREATE,
-    container,
-    create,
-    metadata,
-    name_argument,
-    new_object,
-    pod_template,
-)
+from knarr.kubectl.generators.objects import CREATE, container, create_new, metadata, name_argument, pod_template
 from knarr.kubectl.session import Session
 
 
@@ -21,8 +13,7 @@ def _create_cronjob(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
     pods = pod_template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
     spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": metadata(name), "spec": {"template": pods}}}
-    item = new_object(session, CRON_JOBS, metadata(name), spec=spec, status={})
-    create(session, CRON_JOBS, item, "failed to create cronjob: ")
+    create_new(session, CRON_JOBS, metadata(name), "failed to create cronjob: ", spec=spec, status={})
 
 
 COMMAND = Command(

@@ -9,10 +9,9 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import (
     CREATE,
     container,
-    create,
+    create_new,
     metadata,
     name_argument,
-    new_object,
     pod_template,
     random_suffix,
 )
@@ -23,7 +22,7 @@ def _create_deployment(session: Session, line: Line) -> None:
     name, command, flags = name_argument(line), line.words[1:], line.flags
     if len(flags.image) > 1 and command:
         raise CommandError("cannot specify multiple --image options and command")
-    ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # only the first container gets it
+    ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # --port applies to the first image
     containers = [
         container(container_name(image), image, command, port=port)
         for image, port in zip(flags.image, ports, strict=False)
@@ -35,8 +34,9 @@ def _create_deployment(session: Session, line: Line) -> None:
         "template": pod_template(containers, labels=labels),
         "strategy": {},
     }
-    item = new_object(session, DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})
-    create(session, DEPLOYMENTS, item, "failed to create deployment: ")
+    create_new(
+        session, DEPLOYMENTS, metadata(name, labels=labels), "failed to create deployment: ", spec=spec, status={}
+    )
 
 
 def container_name(image: str) -> str:

@@ -9,15 +9,7 @@ from knarr.client.resources import INGRESSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import (
-    CREATE,
-    create,
-    metadata,
-    name_argument,
-    new_object,
-    non_empty,
-    parse_int_or_string,
-)
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty, parse_int_or_string
 from knarr.kubectl.session import Object, Session
 
 _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]+)?)?", re.ASCII)
@@ -33,10 +25,8 @@ def _create_ingress(session: Session, line: Line) -> None:
         rules=parse_rules(flags.rule),
     )
     annotations = dict(each.split("=", 1) for each in flags.annotation)
-    item = new_object(
-        session, INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}}
-    )
-    create(session, INGRESSES, item, "failed to create ingress: ")
+    meta = metadata(name, annotations=annotations)
+    create_new(session, INGRESSES, meta, "failed to create ingress: ", spec=spec, status={"loadBalancer": {}})
 
 
 def _validate_flags(flags: Flags) -> None:

@@ -6,15 +6,7 @@ from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import (
-    CREATE,
-    container,
-    create,
-    metadata,
-    name_argument,
-    new_object,
-    pod_template,
-)
+from knarr.kubectl.generators.objects import CREATE, container, create_new, metadata, name_argument, pod_template
 from knarr.kubectl.session import Object, Session
 
 
@@ -25,15 +17,15 @@ def _create_job(session: Session, line: Line) -> None:
     if command and flags.from_:
         raise CommandError("cannot specify --from and command")
     if flags.from_:
-        item = _job_from_cronjob(session, name, flags.from_)
+        meta, spec = _job_from_cronjob(session, name, flags.from_)
     else:
+        meta = metadata(name)
         spec = {"template": pod_template([container(name, flags.image, command)], restart="Never")}
-        item = new_object(session, JOBS, metadata(name), spec=spec, status={})
-    create(session, JOBS, item, "failed to create job: ")
+    create_new(session, JOBS, meta, "failed to create job: ", spec=spec, status={})
 
 
-def _job_from_cronjob(session: Session, name: str, source: str) -> Object:
-    """The job that a CronJob (`cronjob/tick`) would start now. The CronJob owns it."""
+def _job_from_cronjob(session: Session, name: str, source: str) -> tuple[Object, Object]:
+    """The metadata and spec of the job that a CronJob (`cronjob/tick`) would start now. The CronJob owns it."""
     word, slash, cronjob = source.partition("/")
     if not slash:
         raise CommandError("from must be an existing cronjob")
@@ -41,20 +33,13 @@ def _job_from_cronjob(session: Session, name: str, source: str) -> Object:
     found = session.get(kind.resource.path(session.namespace, cronjob))
     if kind.resource.kind != "CronJob":
         raise CommandError(f"unknown object type *{kind.resource.version}.{kind.resource.kind}")
-    pattern = found["spec"]["jobTemplate"]
-    made = pattern.get("metadata") or {}
-    annotations = {"cronjob.kubernetes.io/instantiate": "manual"} | (made.get("annotations") or {})
-    meta = metadata(name, labels=made.get("labels"), annotations=annotations)
-    meta["ownerReferences"] = [
-        {
-            "apiVersion": "batch/v1",
-            "kind": "CronJob",
-            "name": found["metadata"]["name"],
-            "uid": found["metadata"]["uid"],
-            "controller": True,
-        }
-    ]
-    return new_object(session, JOBS, meta, spec=pattern["spec"], status={})
+    job_template = found["spec"]["jobTemplate"]
+    inherited = job_template.get("metadata") or {}
+    annotations = {"cronjob.kubernetes.io/instantiate": "manual"} | (inherited.get("annotations") or {})
+    meta = metadata(name, labels=inherited.get("labels"), annotations=annotations)
+    identity = {field: found["metadata"][field] for field in ("name", "uid")}
+    meta["ownerReferences"] = [{"apiVersion": "batch/v1", "kind": "CronJob", **identity, "controller": True}]
+    return meta, job_template["spec"]
 
 
 COMMAND = Command(

@@ -8,7 +8,7 @@ from knarr.client.resources import POD_DISRUPTION_BUDGETS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, parse_int_or_string
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, parse_int_or_string
 from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.session import Session
 
@@ -28,8 +28,14 @@ def _create_disruption_budget(session: Session, line: Line) -> None:
     field = "minAvailable" if flags.min_available else "maxUnavailable"
     spec = {field: parse_int_or_string(limits[given[0]]), "selector": label_selector(flags.selector)}
     status = {"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0}
-    item = new_object(session, POD_DISRUPTION_BUDGETS, metadata(name), spec=spec, status=status)
-    create(session, POD_DISRUPTION_BUDGETS, item, "failed to create poddisruptionbudgets: ")
+    create_new(
+        session,
+        POD_DISRUPTION_BUDGETS,
+        metadata(name),
+        "failed to create poddisruptionbudgets: ",
+        spec=spec,
+        status=status,
+    )
 
 
 COMMAND = Command(

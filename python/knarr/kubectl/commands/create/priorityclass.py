@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.client.resources import PRIORITY_CLASSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, non_empty
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty
 from knarr.kubectl.session import Session
 
 
@@ -13,8 +13,7 @@ def _create_priority_class(session: Session, line: Line) -> None:
     flags = line.flags
     fields = {"value": flags.value} | non_empty(globalDefault=flags.global_default, description=flags.description)
     fields["preemptionPolicy"] = flags.preemption_policy
-    item = new_object(session, PRIORITY_CLASSES, metadata(name_argument(line)), **fields)
-    create(session, PRIORITY_CLASSES, item, "failed to create priorityclass: ")
+    create_new(session, PRIORITY_CLASSES, metadata(name_argument(line)), "failed to create priorityclass: ", **fields)
 
 
 COMMAND = Command(

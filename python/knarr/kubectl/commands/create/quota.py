@@ -6,15 +6,7 @@ from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import (
-    CREATE,
-    create,
-    metadata,
-    name_argument,
-    new_object,
-    non_empty,
-    parse_quantities,
-)
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty, parse_quantities
 from knarr.kubectl.session import Session
 
 
@@ -25,8 +17,7 @@ def _create_quota(session: Session, line: Line) -> None:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:
             raise CommandError('invalid resource quota scope ""')
-    item = new_object(session, RESOURCE_QUOTAS, metadata(name), spec=spec, status={})
-    create(session, RESOURCE_QUOTAS, item, "failed to create quota: ")
+    create_new(session, RESOURCE_QUOTAS, metadata(name), "failed to create quota: ", spec=spec, status={})
 
 
 COMMAND = Command(

@@ -5,13 +5,12 @@ from __future__ import annotations
 from knarr.client.resources import SERVICE_ACCOUNTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object
+from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument
 from knarr.kubectl.session import Session
 
 
 def _create_service_account(session: Session, line: Line) -> None:
-    item = new_object(session, SERVICE_ACCOUNTS, metadata(name_argument(line)))
-    create(session, SERVICE_ACCOUNTS, item, "failed to create serviceaccount: ")
+    create_new(session, SERVICE_ACCOUNTS, metadata(name_argument(line)), "failed to create serviceaccount: ")
 
 
 COMMAND = Command("NAME [flags]", "Create a service account.", _create_service_account, CREATE, ("sa",))

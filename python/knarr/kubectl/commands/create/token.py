@@ -8,7 +8,7 @@ from typing import Final
 from knarr.client.errors import ApiError
 from knarr.client.resources import SERVICE_ACCOUNTS
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import name_argument
 from knarr.kubectl.printers.output import PRINT, printer
@@ -27,10 +27,8 @@ def _create_token(session: Session, line: Line) -> None:
         bound = {"kind": flags.bound_object_kind, "apiVersion": "v1", "name": flags.bound_object_name}
         spec["boundObjectRef"] = bound | ({"uid": flags.bound_object_uid} if flags.bound_object_uid else {})
     request = {"kind": "TokenRequest", "apiVersion": "authentication.k8s.io/v1", "spec": spec}
-    try:
+    with as_command_error(ApiError, "failed to create token: "):
         response = session.ask("POST", SERVICE_ACCOUNTS.path(session.namespace, name, "token"), body=request)
-    except ApiError as error:
-        raise CommandError(f"failed to create token: {error.message}") from None
     token = (response.get("status") or {}).get("token")
     if not token:
         raise CommandError("failed to create token: no token in server response")

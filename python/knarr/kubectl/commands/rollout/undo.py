@@ -6,14 +6,13 @@ from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
-from knarr.kubectl.resource.mutation import LAST_APPLIED
+from knarr.kubectl.resource.mutation import LAST_APPLIED, without_template_hash
 from knarr.kubectl.session import Object, Place, Session
 from knarr.kubectl.workloads.rollouts import (
-    HASH,
     REVISION,
     Revision,
     check_kind,
@@ -58,13 +57,11 @@ def _roll_back(session: Session, place: Place, item: Object, number: int, how: s
     if same_template(revision.template, item["spec"]["template"]):
         return f"skipped rollback (current template already matches revision {number})"
     query = {"dryRun": "All"} if how == "server" else {}
-    try:
+    with as_command_error(ApiError, f"failed restoring revision {number}: "):
         if kind == "Deployment":
             session.patch(place.path(), "json", _deployment_patch(item, revision), query)
         else:
             session.patch(place.path(), "strategic", revision.source["data"], query)
-    except ApiError as error:
-        raise CommandError(f"failed restoring revision {number}: {error.message}") from None
     return "rolled back"
 
 
@@ -82,15 +79,12 @@ def _find_revision(found: list[Revision], number: int, item: Object) -> Revision
 
 
 def _deployment_patch(item: Object, revision: Revision) -> list[Object]:
-    """Replaces the template, and the annotations that came with it, such as the cause of the change."""
-    meta = revision.template.get("metadata") or {}
-    labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
-    template = revision.template | {"metadata": meta | {"labels": labels}}
+    """A JSON patch that restores the revision's template and annotations, such as the change cause."""
     own = {key: value for key, value in (item["metadata"].get("annotations") or {}).items() if key in _KEPT_ANNOTATIONS}
     theirs = revision.source["metadata"].get("annotations") or {}
     annotations = own | {key: value for key, value in theirs.items() if key not in _KEPT_ANNOTATIONS}
     return [
-        {"op": "replace", "path": "/spec/template", "value": template},
+        {"op": "replace", "path": "/spec/template", "value": without_template_hash(revision.template)},
         {"op": "replace", "path": "/metadata/annotations", "value": annotations},
     ]
 

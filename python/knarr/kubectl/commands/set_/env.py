@@ -57,9 +57,9 @@ def _set_env(session: Session, line: Line) -> None:
 
 def _split_arguments(words: list[str]) -> tuple[list[str], list[str]]:
     """Split the arguments into object names and variable changes."""
-    about = [bool(re.fullmatch(r"(?s).+=.*", word)) or word.endswith("-") for word in words]
-    first = about.index(True) if True in about else len(words)
-    if not all(about[first:]):
+    is_change = [bool(re.fullmatch(r"(?s).+=.*", word)) or word.endswith("-") for word in words]
+    first = is_change.index(True) if True in is_change else len(words)
+    if not all(is_change[first:]):
         raise CommandError(f"all resources must be specified before environment changes: {' '.join(words)}")
     return words[:first], words[first:]
 
@@ -145,7 +145,7 @@ def _resolve_value(session: Session, item: Object, container: Object, source: Ob
     ApiError, CommandError."""
     from knarr.kubectl.describe.containers import resource_amount
 
-    def stored(resource: str, what: str, reference: Object) -> str:
+    def read_key(resource: str, what: str, reference: Object) -> str:
         name, key = reference["name"], reference["key"]
         namespace = item["metadata"].get("namespace") or session.namespace
         data: dict[str, str] = session.get(f"/api/v1/namespaces/{namespace}/{resource}/{name}").get("data") or {}
@@ -155,9 +155,9 @@ def _resolve_value(session: Session, item: Object, container: Object, source: Ob
 
     match source:
         case {"configMapKeyRef": reference}:
-            return stored("configmaps", "config map", reference)
+            return read_key("configmaps", "config map", reference)
         case {"secretKeyRef": reference}:
-            return base64.b64decode(stored("secrets", "secret", reference)).decode(errors="surrogateescape")
+            return base64.b64decode(read_key("secrets", "secret", reference)).decode(errors="surrogateescape")
         case {"resourceFieldRef": reference}:
             return resource_amount(reference["resource"], reference.get("divisor") or "0", container)
         case {"fieldRef": {"fieldPath": path}}:

@@ -10,7 +10,7 @@ from knarr.kubectl.resource.update import SET_FLAGS, matching_containers, pod_sp
 from knarr.kubectl.session import Object, Session
 
 
-def _set_image(session: Session, line: Line) -> None:
+def _set_images(session: Session, line: Line) -> None:
     resources, words = split_arguments(line.words, "image")
     images = _parse_images(words)
     if not images:
@@ -50,6 +50,6 @@ def _parse_images(words: list[str]) -> dict[str, str]:
 COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) CONTAINER=IMAGE... [flags]",
     help="Change the images of containers. The container * stands for all of them.",
-    run=_set_image,
+    run=_set_images,
     flags=SET_FLAGS,
 )

@@ -1,7 +1,5 @@
 """kubectl top: which nodes and pods use how much cpu and memory."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 
 COMMAND = Command(

@@ -8,7 +8,7 @@ from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import create, metadata, name_argument, new_object, non_empty, parse_int_or_string
+from knarr.kubectl.generators.objects import create_new, metadata, name_argument, non_empty, parse_int_or_string
 from knarr.kubectl.remote.ports import parse_port_number
 from knarr.kubectl.session import Object, Session
 from knarr.values import port_name
@@ -26,8 +26,7 @@ def create_service(
     ports = [_parse_service_port(text, node_port) for text in line.flags.tcp]
     spec = non_empty(ports=ports, selector={"app": name}, clusterIP=cluster_ip, type=type_, externalName=external_name)
     meta = metadata(name, labels={"app": name})
-    item = new_object(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
-    create(session, SERVICES, item, f"failed to create {type_} service: ")
+    create_new(session, SERVICES, meta, f"failed to create {type_} service: ", spec=spec, status={"loadBalancer": {}})
 
 
 def _parse_service_port(text: str, node_port: int) -> Object:
