@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -73,6 +74,10 @@ join_settings = partial(with_options, declared=declarations.JOIN)
 host_settings = partial(with_options, declared=declarations.HOST)
 s3_settings = partial(with_options, declared=declarations.S3)
 json_output = click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+
+
+def print_json(value: object) -> None:
+    click.echo(json.dumps(value, indent=1))
 
 
 def warn(text: str) -> None:

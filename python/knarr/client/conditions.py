@@ -20,9 +20,9 @@ VALUE_SEPARATOR: Final = re.compile(r"(?<![=!<>])=(?!=)")
 
 
 def parse_condition(text: str, *, lenient: bool = False) -> Test | None:
-    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. lenient, for
-    the SDK: null and an index beyond the end of a list mean "not yet", and a list or object is compared with its text
-    in Python. This and the test raise InputError."""
+    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. Both parsing
+    and the test can raise InputError. With `lenient`, as in the SDK, null or an index out of range fails the test, and
+    lists and objects are compared by their `str()`."""
     word, _, rest = text.partition("=")
     if word == "condition":
         kind, _, status = rest.partition("=")

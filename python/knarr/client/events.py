@@ -28,9 +28,9 @@ _log = logging.getLogger(__name__)
 _BURST: Final = 25
 _REFILL_SECONDS: Final = 300.0  # seconds until one more event is allowed
 _SIMILAR_MAX: Final = 10
-_SIMILAR_WINDOW: Final = 600.0  # seconds
+_SIMILAR_WINDOW_SECONDS: Final = 600.0
 _CACHE_ENTRIES_MAX: Final = 4096  # entries of each table
-_PENDING_MAX: Final = 1000  # events waiting to be sent; beyond it, the namespace with the most loses its newest
+_PENDING_MAX: Final = 1000  # events waiting to be sent; on overflow, the busiest namespace drops its newest
 _COMBINED: Final = "(combined from similar events): "
 _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
@@ -74,7 +74,7 @@ class Correlator:
         message = event.message[:_MESSAGE_MAX]
         kind = (*subject, event.type, event.reason)
         last, messages = self._similar.get(kind, (now, set()))
-        if now - last > _SIMILAR_WINDOW:
+        if now - last > _SIMILAR_WINDOW_SECONDS:
             messages = set()
         if len(messages) < _SIMILAR_MAX:
             messages.add(message)
@@ -98,10 +98,10 @@ class Recorder:
         self._source = {"component": component, "host": host} if host else {"component": component}
         self._correlator = Correlator()
         self._sent: OrderedDict[tuple[str, ...], _SentEvent] = OrderedDict()
-        self._names = 0  # distinguishes the names of events that are created in the same nanosecond
-        self._due: dict[str, dict[tuple[str, ...], _PendingEvent]] = {}  # by namespace
-        self._due_count = 0
-        self._woken = asyncio.Event()
+        self._name_counter = 0  # distinguishes the names of events that are created in the same nanosecond
+        self._pending: dict[str, dict[tuple[str, ...], _PendingEvent]] = {}  # by namespace
+        self._pending_count = 0
+        self._wakeup = asyncio.Event()
         self.dropped = 0
 
     def record(self, event: Event) -> None:
@@ -111,25 +111,25 @@ class Recorder:
             return
         key, message = correlated
         now = format_time(clock.now())
-        due = self._due.setdefault(event.regarding.get("namespace", ""), {})
+        due = self._pending.setdefault(event.regarding.get("namespace", ""), {})
         before = due.get(key)
         first, times = (before.first_at, before.times) if before is not None else (now, 0)
         due[key] = _PendingEvent(replace(event, message=message), times + 1, first, now)
-        self._due_count += before is None
-        if self._due_count > _PENDING_MAX:
-            namespace, longest = max(self._due.items(), key=lambda item: len(item[1]))
+        self._pending_count += before is None
+        if self._pending_count > _PENDING_MAX:
+            namespace, longest = max(self._pending.items(), key=lambda item: len(item[1]))
             self.dropped += longest.popitem()[1].times
-            self._due_count -= 1
+            self._pending_count -= 1
             if not longest:
-                del self._due[namespace]
-        self._woken.set()
+                del self._pending[namespace]
+        self._wakeup.set()
 
     async def run(self) -> None:
         while True:
-            await self._woken.wait()
-            self._woken.clear()
-            due = {key: each for group in sorted(self._due.values(), key=len) for key, each in group.items()}
-            self._due, self._due_count = {}, 0
+            await self._wakeup.wait()
+            self._wakeup.clear()
+            due = {key: each for group in sorted(self._pending.values(), key=len) for key, each in group.items()}
+            self._pending, self._pending_count = {}, 0
             expired = await self._send(due)
             if expired:  # An Event expires an hour after its last update, so create new ones.
                 await self._send(expired)
@@ -156,11 +156,14 @@ class Recorder:
         if known is not None:
             patch = {"count": known.times + times, "lastTimestamp": last, "message": event.message}
             return 0, "PATCH", EVENTS.path(namespace, known.name), patch, PATCH_TYPES["merge"], "", ""
-        self._names += 1
+        self._name_counter += 1
         body: Object = {
             "apiVersion": "v1",
             "kind": "Event",
-            "metadata": {"name": f"{event.regarding['name']}.{time.time_ns() + self._names:x}", "namespace": namespace},
+            "metadata": {
+                "name": f"{event.regarding['name']}.{time.time_ns() + self._name_counter:x}",
+                "namespace": namespace,
+            },
             "involvedObject": event.regarding,
             "reason": event.reason,
             "message": event.message,

@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
-from urllib.parse import quote, urlencode
 
 from knarr.client.http import HttpClient
 from knarr.client.looping import completions
@@ -32,9 +31,6 @@ class Follower:
         view: View,
         changed: Callable[[], None],
         *,
-        namespace: str = "",
-        label_selector: str = "",
-        field_selector: str = "",
         accept: str = "application/json",
         list_accept: str = "",
         page: int = 500,
@@ -47,10 +43,8 @@ class Follower:
         self._client = client
         self._view = view
         self._changed = changed
-        select = {"labelSelector": label_selector, "fieldSelector": field_selector}
-        self._query = urlencode({key: value for key, value in select.items() if value}, quote_via=quote)
-        self._path = resource.path(namespace)
-        self._accept = (accept, list_accept or accept)
+        self._accept = accept
+        self._list_accept = list_accept or accept
         self._page = page
 
     async def run(self) -> None:
@@ -60,10 +54,9 @@ class Follower:
             completions(loop),
             self._view,
             self._on_notification,
-            self._path,
-            select=self._query,
-            accept=self._accept[0],
-            list_accept=self._accept[1],
+            self.resource.path(),
+            accept=self._accept,
+            list_accept=self._list_accept,
             page=self._page,
         )
         try:

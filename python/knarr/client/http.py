@@ -77,7 +77,7 @@ and the uid that must not exist."""
 
 
 class Written(NamedTuple):
-    """Identifies a written object. revision 0: it has none (a Status, a Binding)."""
+    """Identifies a written object. The revision is 0 if the response has none, as for a Binding."""
 
     name: str = ""
     uid: str = ""
@@ -110,7 +110,7 @@ class HttpClient:
             wire = Looping()
         self.wire = wire
         self.timeout_seconds = _READ_TIMEOUT  # for one response of `call` and `request`
-        self._managed = {"fieldManager": field_manager} if field_manager else None
+        self._manager_params = {"fieldManager": field_manager} if field_manager else None
 
     @cached_property
     def transport(self) -> Transport:
@@ -180,7 +180,7 @@ class HttpClient:
         end = time.monotonic() + timeout_seconds if timeout_seconds else None
         events = await do(self.transport.stream, _with_query(resource.path(namespace), query), lines=True)
         while (batch := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))) is not None:
-            if not batch:  # a server that does not respond must not delay the end
+            if not batch:  # the timeout has passed, but the server has not ended the watch
                 return
             for event in batch:
                 if event["type"] == "ERROR":
@@ -190,12 +190,12 @@ class HttpClient:
     async def create(
         self, resource: Resource, body: Object, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> Object:
-        return await self.call("POST", resource.path(namespace, name, subresource), self._managed, body)
+        return await self.call("POST", resource.path(namespace, name, subresource), self._manager_params, body)
 
     async def update(
         self, resource: Resource, name: str, body: Object, namespace: str = "", *, subresource: str = ""
     ) -> Object:
-        return await self.call("PUT", resource.path(namespace, name, subresource), self._managed, body)
+        return await self.call("PUT", resource.path(namespace, name, subresource), self._manager_params, body)
 
     async def patch(
         self,
@@ -208,7 +208,7 @@ class HttpClient:
         subresource: str = "",
     ) -> Object:
         path = resource.path(namespace, name, subresource)
-        return await self.call("PATCH", path, self._managed, patch, PATCH_TYPES[type])
+        return await self.call("PATCH", path, self._manager_params, patch, PATCH_TYPES[type])
 
     async def apply(
         self,

@@ -91,7 +91,7 @@ class Informer:
         list_accept: str = "",  # the media type of lists, if it differs from that of watched objects
         page: int = _PAGE,
         seed: int | None = None,
-        consistent: bool = False,  # the first list must have the newest state too
+        consistent: bool = False,  # read the first list at the newest revision, not from the cache
         changed_fields: Sequence[str] = (),  # the server may omit updates that change none of these dotted paths
         on_error_change: Callable[[], object] = lambda: None,  # called when `error` is set or cleared
         paced: bool = False,  # large objects get a share of time (large_events.py); needs a sink of this module

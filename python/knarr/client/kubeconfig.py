@@ -164,14 +164,14 @@ def _build_connection(merged: Object, chosen: Object, where: str) -> Connection:
         )
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
-    ca = _read_pem(cluster, "certificate-authority")
+    ca = _read_data_or_file(cluster, "certificate-authority")
     is_ca_in_file = ca and not cluster.get("certificate-authority-data")
     return Connection(
         servers=(server,),
         ca=ca,
         ca_file=(str(cluster[""] / cluster["certificate-authority"]), ca) if is_ca_in_file else None,
-        certificate=_read_pem(user, "client-certificate"),
-        key=_read_pem(user, "client-key"),
+        certificate=_read_data_or_file(user, "client-certificate"),
+        key=_read_data_or_file(user, "client-key"),
         token=user.get("token") or "",
         token_file=str(user[""] / user["tokenFile"]) if user.get("tokenFile") else "",
         server_name=cluster.get("tls-server-name") or "",
@@ -212,7 +212,7 @@ def _find_entry(merged: Object, section: str, name: str, where: str) -> Object:
     raise ConfigError(f"{where}: {section} has no {name!r}{hint}")
 
 
-def _read_pem(section: Object, field_name: str) -> bytes:
+def _read_data_or_file(section: Object, field_name: str) -> bytes:
     """`field-data` (base64), or the content of the file in `field`; the data has priority, as in client-go."""
     data = section.get(f"{field_name}-data")
     if data:
@@ -235,7 +235,7 @@ def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:
     interactive = given.get("interactiveMode") != "Never" and os.isatty(0)
     spec: Object = {"interactive": interactive}
     if given.get("provideClusterInfo"):
-        ca = _read_pem(cluster, "certificate-authority")
+        ca = _read_data_or_file(cluster, "certificate-authority")
         extensions = (each for each in cluster.get("extensions") or [] if each.get("name") == _EXEC_EXTENSION)
         about = {
             "server": server,

@@ -24,7 +24,7 @@ from knarr.kits.text.timestamps import parse_time
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
 _KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
-#: Headers that concern one connection only, and those that are written anew.
+#: Headers that concern one connection only, and Host, which is always rewritten.
 _HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
@@ -65,8 +65,7 @@ async def read_head(reader: asyncio.StreamReader) -> HttpHead:
 
 class Tunnel:
     def __init__(self, connection: Connection, *, keepalive_seconds: float = 0.0) -> None:
-        """keepalive_seconds: between TCP keep-alive probes, if positive.
-        Raises ConfigError for a server that can only be reached through a proxy."""
+        """A positive `keepalive_seconds` enables TCP keep-alive. Raises ConfigError if the connection has a proxy."""
         if connection.proxy:
             proxy = connection.proxy.rpartition("@")[2]
             raise ConfigError(f"the server is behind the proxy {proxy}, and this command connects only directly")

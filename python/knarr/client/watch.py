@@ -27,7 +27,7 @@ async def changes(
 ) -> AsyncGenerator[WatchEvent, None]:
     """Every change after a revision ("": the existing objects first), until the deadline on the monotonic clock. A
     broken watch is resumed for half a minute. Raises ApiError; Expired if the server no longer has the changes."""
-    lost: float | None = None
+    failing_since: float | None = None
     while (left := deadline - time.monotonic()) > 0:
         try:
             async for event in http.watch(
@@ -38,13 +38,13 @@ async def changes(
                 field_selector=fields,
                 timeout_seconds=None if math.isinf(left) else left,
             ):
-                lost = None
+                failing_since = None
                 revision = event.object["metadata"]["resourceVersion"]
                 if event.type != "BOOKMARK":
                     yield event
         except ConnectionFailed:
-            lost = lost or time.monotonic()
-            if time.monotonic() - lost > _RECONNECT_SECONDS_MAX:
+            failing_since = failing_since or time.monotonic()
+            if time.monotonic() - failing_since > _RECONNECT_SECONDS_MAX:
                 raise
             await http.wire.sleep(_RETRY_SECONDS)
         except Expired as error:

@@ -2,8 +2,8 @@
 
 Every method of the core that waits takes `on` as its first argument: a queue of results and a future, or None to
 block. A `Wire` hides this choice, so that everything above it is written only once, as coroutines. `finish` runs a
-coroutine that uses a `Blocking` wire to its end, without an event loop. looping.py has the other wire, apart from this
-one because importing asyncio takes longer than most commands.
+coroutine that uses a `Blocking` wire to its end, without an event loop. The asyncio wire is in looping.py,
+because importing asyncio takes longer than most commands.
 """
 
 from __future__ import annotations

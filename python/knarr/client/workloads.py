@@ -38,18 +38,18 @@ def container_named(pod: Object, name: str) -> Object | None:
     return next((container for container in containers(pod) if container["name"] == name), None)
 
 
-def default_container(pod: Object, tell: Callable[[str], None] | None) -> str:
-    """The container that is meant if the user names none. tell: gets a message if there was a choice."""
+def default_container(pod: Object, notify: Callable[[str], None] | None) -> str:
+    """The container to use if the user names none. `notify` gets a message if the pod has several."""
     name: str = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER) or ""
     if name and container_named(pod, name):
         return name
-    return first_container(pod, tell)
+    return first_container(pod, notify)
 
 
-def first_container(pod: Object, tell: Callable[[str], None] | None) -> str:
+def first_container(pod: Object, notify: Callable[[str], None] | None) -> str:
     name: str = pod["spec"]["containers"][0]["name"]
-    if tell is not None and len(containers(pod)) > 1:
-        tell(f'Defaulted container "{name}" out of: {_format_containers(pod["spec"])}')
+    if notify is not None and len(containers(pod)) > 1:
+        notify(f'Defaulted container "{name}" out of: {_format_containers(pod["spec"])}')
     return name
 
 
@@ -115,46 +115,29 @@ def selector_of(item: Object) -> str:
     return selector_text(selector)
 
 
-# ---- which pod is the best ----
+# ---- ranking pods ----
 
 
 def logs_sort_key(pod: Object) -> tuple[Any, ...]:
     """The order for logs: prefers long-running pods, then those that have restarted."""
     restarts, sidecar_restarts = _max_restart_counts(pod)
-    rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 0)
-    ready = _ready_since(pod)
-    return _is_unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _creation_time(pod)
+    ready, created = _ready_since(pod), seconds_or_zero(pod["metadata"]["creationTimestamp"])
+    return _startup_rank(pod, other_phases=0), ready or 0, -restarts, -sidecar_restarts, created
 
 
 def exec_sort_key(pod: Object) -> tuple[Any, ...]:
     """The order for commands: prefers long-running pods, then those that have not restarted."""
-    rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 2)
     deleted = pod["metadata"].get("deletionTimestamp")
-    ready = _ready_since(pod)
-    leaving = -seconds_or_zero(deleted) if deleted else 0
-    return (
-        _is_unassigned(pod),
-        rank,
-        ready is None,
-        bool(deleted),
-        leaving,
-        ready or 0,
-        *_max_restart_counts(pod),
-        _creation_time(pod),
-    )
+    deletion_rank = (True, -seconds_or_zero(deleted)) if deleted else (False, 0)
+    ready, created = _ready_since(pod), seconds_or_zero(pod["metadata"]["creationTimestamp"])
+    return _startup_rank(pod, other_phases=2), deletion_rank, ready or 0, *_max_restart_counts(pod), created
 
 
-def _is_unassigned(pod: Object) -> bool:
-    return not pod["spec"].get("nodeName")
-
-
-def _phase(pod: Object) -> str:
-    phase: str = (pod.get("status") or {}).get("phase") or ""
-    return phase
-
-
-def _creation_time(pod: Object) -> float:
-    return seconds_or_zero(pod["metadata"]["creationTimestamp"])
+def _startup_rank(pod: Object, other_phases: int) -> tuple[bool, int, bool]:
+    """A key that puts scheduled pods first, among them running pods, and among those ready pods."""
+    phase = (pod.get("status") or {}).get("phase") or ""
+    phase_rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(phase, other_phases)
+    return not pod["spec"].get("nodeName"), phase_rank, _ready_since(pod) is None
 
 
 def _ready_since(pod: Object) -> float | None:
@@ -172,5 +155,7 @@ def _max_restart_counts(pod: Object) -> tuple[int, int]:
         each["name"] for each in pod["spec"].get("initContainers") or [] if each.get("restartPolicy") == "Always"
     }
     main = [each["restartCount"] for each in status.get("containerStatuses") or []]
-    beside = [each["restartCount"] for each in status.get("initContainerStatuses") or [] if each["name"] in sidecars]
-    return max(main, default=0), max(beside, default=0)
+    sidecar_counts = [
+        each["restartCount"] for each in status.get("initContainerStatuses") or [] if each["name"] in sidecars
+    ]
+    return max(main, default=0), max(sidecar_counts, default=0)

@@ -1,4 +1,4 @@
-"""The parts of the API's paths. Every path that the dashboard requests is built from a discovered resource and checked
+"""Validates resources and names. Every path the dashboard requests is built from a discovered resource and checked
 names, so no input leads to a subresource such as `exec` or `proxy`."""
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ _PAGE: Final = 1000
 _RETRY_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 5.0  # between lists, if there is no watch
 _REFRESH_SECONDS: Final = 30.0
-_ROWS_PER_SECOND: Final = 100  # on average, repeated lists read no more than this
+_RELIST_ROWS_PER_SECOND: Final = 100  # on average, repeated lists read no more than this
 _NO_ACCESS: Final = (400, 401, 403, 404, 405)
 
 
@@ -70,8 +70,8 @@ class Mirror:
         self.ready.set()
 
     async def _watch(self) -> None:
-        """Returns when it is time to list again."""
-        seconds = len(self._store) / _ROWS_PER_SECOND
+        """Follow changes until it is time to list again."""
+        seconds = len(self._store) / _RELIST_ROWS_PER_SECOND
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(_REFRESH_SECONDS, seconds) if self._refresh else None):

@@ -37,13 +37,12 @@ def details(resource: Resource, item: Object, reveal: bool) -> Object:
     metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}
     status = item.get("status")
     conditions = status.get("conditions") if isinstance(status, dict) else None
+    conditions = conditions if isinstance(conditions, list) else []
     is_pod = resource.group_resource == "pods"
     return {
         "metadata": metadata,
         "yaml": yaml_dump(item | {"metadata": metadata}),
-        "conditions": [_stringify_condition(each) for each in conditions if isinstance(each, dict)]
-        if isinstance(conditions, list)
-        else [],
+        "conditions": [_stringify_condition(each) for each in conditions if isinstance(each, dict)],
         "secret": item.get("data") or {} if is_secret(resource) else None,
         "revealed": reveal,
         "node": item["spec"].get("nodeName", "") if is_pod else "",
@@ -81,7 +80,7 @@ def _pod_selector(resource: Resource, item: Object) -> str:
 
 
 async def list_owners(http: HttpClient, kinds: Kinds, item: Object) -> list[Object]:
-    """The owners, their owners and so on. One that cannot be read is listed, but not followed."""
+    """List an object's owners recursively. An owner that cannot be read is listed, but not followed."""
     namespace = item["metadata"].get("namespace", "")
     found: dict[str, Object] = {}
     references = list(item["metadata"].get("ownerReferences") or [])

@@ -34,7 +34,7 @@ Usage = dict[str, tuple[float, float]]
 
 
 class _Row(NamedTuple):
-    """The type of a view's rows. They are longer than this: the view's fields follow."""
+    """The first columns of a view's row. The projected fields follow them."""
 
     namespace: str
     name: str

@@ -20,7 +20,7 @@ from knarr.dashboard.sources import ThrottledCache
 from knarr.kits.text.quantity import quantity
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-_PLAIN_COLUMNS: Final = [{"name": "Name"}, {"name": "Age"}]  # for an aggregated API that serves no tables
+_FALLBACK_COLUMNS: Final = [{"name": "Name"}, {"name": "Age"}]  # for an aggregated API that serves no tables
 _CELL_CHARACTERS_MAX: Final = 1000
 _UNIT_SECONDS: Final = {"y": 365 * 86400, "d": 86400, "h": 3600, "m": 60, "s": 1}
 _DURATION: Final = re.compile(r"(\d+)([ydhms])", re.ASCII)
@@ -31,8 +31,6 @@ Key = tuple[str, str]
 
 
 class Row(NamedTuple):
-    """A table row."""
-
     created: str
     cells: tuple[str, ...]
     text: str  # the namespace and all cells in lower case, for filters
@@ -99,7 +97,7 @@ class Rows:
             self.columns = table.get("columnDefinitions") or self.columns
             rows = table.get("rows") or []
         else:
-            self.columns = _PLAIN_COLUMNS
+            self.columns = _FALLBACK_COLUMNS
             rows = [{"object": item, "cells": [item["metadata"]["name"], ""]} for item in items]
         for row in rows:
             metadata = row["object"]["metadata"]

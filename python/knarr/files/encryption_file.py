@@ -34,7 +34,7 @@ _SHAPE: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """An encryption key. name: only a label in the file. Stored values name a key by its id."""
+    """An encryption key. Stored values refer to it by `id`; `name` is only a label in the file."""
 
     secret: bytes = field(repr=False)
     name: str = field(default="", compare=False)

@@ -1,6 +1,6 @@
 """Reads knarr's own files: the configuration, scenarios, registries.yaml and the scheduler's configuration.
 
-The syntax is that of manifests (documents.py). But these files keep their released meaning, and their errors name a
+The syntax is that of manifests (documents.py). But these files must parse as in past releases, and errors name a
 line, so they are built from the syntax tree. As in the YAML specification, a mapping's own key wins over a merged one.
 """
 
@@ -64,10 +64,10 @@ def is_null(node: YamlNode) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts."""
+    """Converts a syntax tree to lists and `Fields`."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
-    on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
+    on_duplicate: Callable[[str, int], None] = lambda _key, _line: None  # unless it raises, the last value wins
     last_merge_wins: bool = False  # among several `<<` in one mapping
 
     def build(self, root: YamlNode) -> Any:

@@ -23,8 +23,8 @@ _NOT_A_WEIGHT: Final = re.compile(r'(?<=\.weight: Invalid value: )("(?:[^"\\]|\\
 def create_with_config(
     path: str | os.PathLike[str] | None, create: Callable[[bytes | None], T], warn: Callable[[str], None] | None = None
 ) -> T:
-    """Call `create` with the configuration. warn: for a scheduler without a connection of its own, which ignores the
-    fields about that. Raises ValueError with one line for each mistake, and OSError."""
+    """Call `create` with the configuration. If `warn` is given, the fields for a standalone scheduler are dropped with
+    a warning. Raises ValueError with one line for each mistake, and OSError."""
     if path is None:
         return create(None)
     try:

@@ -14,7 +14,7 @@ class Build(NamedTuple):
 
     version: str
     commit: str = ""
-    tree_state: str = ""  # It is "dirty" if the sources differ from the commit, else "clean".
+    tree_state: str = ""  # "dirty" if the sources differ from the commit, else "clean".
     date: str = ""  # The commit's date, which keeps builds reproducible.
 
     def __str__(self) -> str:
@@ -29,4 +29,4 @@ def read_stamp(path: Path) -> Build:
     return Build(_core.__version__, commit, tree_state, date)
 
 
-BUILD = read_stamp(package_file("_build.txt"))  # Read at once, because an upgrade replaces the file.
+BUILD = read_stamp(package_file("_build.txt"))  # Read at import, because an upgrade replaces the file.

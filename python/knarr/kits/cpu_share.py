@@ -11,7 +11,7 @@ from contextlib import contextmanager
 BURST_CPU_SECONDS = 1.0
 CONTENTION_SECONDS = 10.0
 DELAY_SECONDS_MAX = 5.0
-"""Further debt is forgiven, so that one expensive request does not make the next one time out."""
+"""The longest delay. It is capped, so that one expensive request does not make the next one time out."""
 
 
 class CpuShare:

@@ -16,7 +16,7 @@ BUSY_PERIODS_MAX = 20
 class Deadline:
     """Expires after `seconds` without progress. It never sleeps, so blocking and asyncio loops can both use it.
 
-    processes: returns those whose work is awaited. Each period in which they were busy is followed by another one.
+    `processes` returns the processes that do the work. While they are busy, the deadline is extended by `seconds`.
 
         deadline = Deadline(60)
         while missing := nodes_without(image):

@@ -24,7 +24,7 @@ class Archive:
     def __init__(self, machine: str | None = None) -> None:
         self._blobs: dict[str, bytes] = {}
         self._index: list[dict[str, object]] = []
-        self._saved: list[dict[str, object]] = []
+        self._docker_manifest: list[dict[str, object]] = []
         machine = machine or platform.machine()
         self._architecture = ARCHITECTURES.get(machine, machine)
 
@@ -34,7 +34,7 @@ class Archive:
         return {"mediaType": f"application/vnd.oci.image.{kind}", "digest": f"sha256:{digest}", "size": len(data)}
 
     def layer(self, fill: Callable[[tarfile.TarFile], None]) -> tuple[dict[str, object], str]:
-        """(descriptor, diff id) of a layer with the files that `fill` adds."""
+        """Add a layer with the files that `fill` writes. Returns its descriptor and diff id."""
         raw = io.BytesIO()
         with tarfile.open(fileobj=raw, mode="w") as tar:
             fill(tar)
@@ -46,24 +46,16 @@ class Archive:
         """Add an image. config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir)."""
         config.setdefault("Env", ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"])
         target = {"architecture": self._architecture, "os": "linux"}
-        document = {
-            **target,
-            "config": config,
-            "rootfs": {"type": "layers", "diff_ids": [diff for _, diff in layers]},
-        }
+        diff_ids = [diff_id for _, diff_id in layers]
+        document = {**target, "config": config, "rootfs": {"type": "layers", "diff_ids": diff_ids}}
         manifest = {
             "schemaVersion": 2,
             "mediaType": "application/vnd.oci.image.manifest.v1+json",
             "config": self._add_blob("config.v1+json", json.dumps(document, sort_keys=True).encode()),
             "layers": [descriptor for descriptor, _ in layers],
         }
-        self._saved.append(
-            {
-                "Config": _blob_path(manifest["config"]),
-                "RepoTags": [name],
-                "Layers": [_blob_path(descriptor) for descriptor, _ in layers],
-            }
-        )
+        paths = [_blob_path(descriptor) for descriptor, _ in layers]
+        self._docker_manifest.append({"Config": _blob_path(manifest["config"]), "RepoTags": [name], "Layers": paths})
         names = {"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name}
         descriptor = self._add_blob("manifest.v1+json", json.dumps(manifest, sort_keys=True).encode())
         self._index.append(descriptor | {"platform": target, "annotations": names})
@@ -79,7 +71,7 @@ class Archive:
             for digest in sorted(self._blobs):
                 add_file(tar, f"blobs/sha256/{digest}", self._blobs[digest], 0o644)
             add_file(tar, "index.json", json.dumps(index, sort_keys=True).encode(), 0o644)
-            add_file(tar, "manifest.json", json.dumps(self._saved, sort_keys=True).encode(), 0o644)
+            add_file(tar, "manifest.json", json.dumps(self._docker_manifest, sort_keys=True).encode(), 0o644)
 
 
 def _blob_path(descriptor: Any) -> str:

@@ -1,5 +1,5 @@
-"""The data files of the package. importlib.resources would import zipfile and its codecs, which slows every start,
-although a package with an extension module is never in an archive."""
+"""Locates the package's data files. It avoids importlib.resources, whose import of zipfile would slow every start.
+A package with an extension module is never zipped anyway."""
 
 from __future__ import annotations
 

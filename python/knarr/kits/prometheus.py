@@ -24,7 +24,7 @@ class Sample(NamedTuple):
     labels: Labels
     value: float
     at: int = 0  # nanoseconds since the epoch, 0 for none
-    suffix: str = ""  # follows the name of a histogram
+    suffix: str = ""  # appended to the metric's name, such as `_bucket`
 
 
 class Family(NamedTuple):
@@ -75,9 +75,8 @@ class Counter(_Metric):
         self._series_for(values)[0] += 1
 
     def family(self) -> Family:
-        return Family(
-            self._name, "counter", self._help, [Sample(labels, count) for labels, (count,) in self._all_series()]
-        )
+        samples = [Sample(labels, count) for labels, (count,) in self._all_series()]
+        return Family(self._name, "counter", self._help, samples)
 
 
 class Histogram(_Metric):

@@ -14,7 +14,7 @@ CLIENT_CHECK_SECONDS: Final = 1.0
 WRITE_RETRY_SECONDS: Final = (0.001, 0.25)
 """The first and the longest wait for a client that reads slowly."""
 PIECE_BYTES_MAX: Final = 128 << 10
-"""The core buffers a fixed number of pieces, whatever their size."""
+"""The largest write. This bounds memory, because the core buffers a fixed number of writes of any size."""
 
 
 class Writer(Protocol):
@@ -28,9 +28,9 @@ async def pump(
 ) -> None:
     """Write chunks until they end or the client disconnects, then close the iterator.
 
-    keep_alive: is written while no chunks arrive. stall_seconds: a client that reads nothing for this long has left.
+    `keep_alive` is written while no chunks arrive. A client that reads nothing for `stall_seconds` is dropped.
     """
-    following = asyncio.ensure_future(_next(chunks))
+    following = asyncio.ensure_future(_next_chunk(chunks))
     try:
         while True:
             done, _ = await asyncio.wait((following,), timeout=CLIENT_CHECK_SECONDS)
@@ -38,7 +38,7 @@ async def pump(
             if chunk is None or writer.closed or not await _write(writer, chunk, stall_seconds):
                 return
             if done:
-                following = asyncio.ensure_future(_next(chunks))
+                following = asyncio.ensure_future(_next_chunk(chunks))
     finally:
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
@@ -46,7 +46,7 @@ async def pump(
             await close()
 
 
-async def _next(chunks: AsyncIterator[bytes]) -> bytes | None:
+async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes | None:
     return await anext(chunks, None)
 
 
@@ -55,7 +55,7 @@ async def _write(writer: Writer, chunk: bytes, stall_seconds: float | None) -> b
     for start in range(0, len(chunk), PIECE_BYTES_MAX):
         piece, backoff = chunk[start : start + PIECE_BYTES_MAX], Backoff(*WRITE_RETRY_SECONDS)
         began = time.monotonic()
-        while (written := writer.try_write(piece)) is None:  # Poll: the core does not signal free space.
+        while (written := writer.try_write(piece)) is None:  # the core does not signal free space
             if stall_seconds is not None and time.monotonic() - began > stall_seconds:
                 return False
             await asyncio.sleep(backoff.next())

@@ -23,7 +23,7 @@ TENANT: ContextVar[str] = ContextVar("tenant", default="")
 """The tenant of the current task. "" is the process itself, which has a share on top of a pool's size."""
 
 
-def _or_current(tenant: str | None) -> str:
+def _tenant_or_current(tenant: str | None) -> str:
     return TENANT.get() if tenant is None else tenant
 
 
@@ -67,7 +67,7 @@ class FairSlots:
     @asynccontextmanager
     async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
         """Hold a slot of this tenant, or by default of the current task's."""
-        tenant = _or_current(tenant)
+        tenant = _tenant_or_current(tenant)
         granted = asyncio.get_running_loop().create_future()
         self._queues.put(tenant, granted)
         self._grant()
@@ -133,14 +133,14 @@ class FairRate:
         self._waiters = FairSlots(size=1 << 30, share=1)
 
     def charge(self, cost: float, tenant: str | None = None) -> None:
-        tenant, now = _or_current(tenant), self._clock()
+        tenant, now = _tenant_or_current(tenant), self._clock()
         if tenant not in self._full_at:
             self._full_at = {each: at for each, at in self._full_at.items() if at > now}
         self._full_at[tenant] = max(self._full_at.get(tenant, now), now) + cost / self._per_second
 
     def delay(self, tenant: str | None = None) -> float:
         """Seconds until the tenant is out of debt."""
-        return max(self._full_at.get(_or_current(tenant), 0.0) - self._burst_seconds - self._clock(), 0.0)
+        return max(self._full_at.get(_tenant_or_current(tenant), 0.0) - self._burst_seconds - self._clock(), 0.0)
 
     async def wait(self) -> None:
         """Wait until the tenant is out of debt. Its tasks continue in order, at most one per event loop iteration."""

@@ -15,7 +15,7 @@ RESTART_SECONDS_FIRST, RESTART_SECONDS_LAST = 0.5, 10.0
 RECOVERY_SECONDS = 2.0
 """How much longer than its failed run a restarted task must last to count as recovered."""
 STABLE_SECONDS = 60.0
-"""A failure after this long is a new one, and the back-off starts again."""
+"""A run that lasts this long resets the back-off."""
 
 
 class TaskSet:
@@ -71,11 +71,11 @@ class Latch:
 
     async def wait(self, timeout_seconds: float | None = None) -> bool:
         """Returns True if it was set, False after the timeout. Clears it."""
-        event, late = self._event, False
+        event, timed_out = self._event, False
 
         def end() -> None:
-            nonlocal late
-            late = not event.is_set()
+            nonlocal timed_out
+            timed_out = not event.is_set()
             event.set()
 
         timer = None
@@ -87,7 +87,7 @@ class Latch:
             if timer is not None:
                 timer.cancel()
             event.clear()
-        return not late
+        return not timed_out
 
 
 @dataclass
@@ -173,7 +173,7 @@ async def supervise(
         while True:
             began = loop.time()
             try:
-                # In a task of its own: a failing TaskGroup can leave the task that it runs in marked as cancelling.
+                # Use a separate task: a failing TaskGroup can leave its own task marked as cancelling.
                 await asyncio.ensure_future(run())
                 return
             except (KeyboardInterrupt, SystemExit, GeneratorExit):

@@ -59,7 +59,7 @@ def _local_addresses(proc: Path) -> set[str]:
 
 def connection_budget(nodes: int, watches: int, others: int) -> int:
     """Return how many connections the nodes may use: one each, or fewer if the open-file limit is low. Each node holds
-    `watches`, and the run holds `others` more. Raises the limit if possible, and Refusal if it stays too low."""
+    `watches`, and the run holds `others` more. Increases the limit, and raises Refusal if it stays too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
     needed = _RESERVED_FILES + least + others // _STREAMS_PER_CONNECTION
@@ -90,7 +90,6 @@ class CpuUsage:
         return time.monotonic(), time.process_time(), busy / os.sysconf("SC_CLK_TCK")
 
     def summarize(self) -> dict[str, Any]:
-        """Summarize the CPU usage so far."""
         wall, own, machine = (now - then for now, then in zip(self._sample(), self._began, strict=True))
         return {
             "cores": round(own / wall, 2),  # used by the harness

@@ -78,7 +78,7 @@ def _render_verdict(result: Result, side: str = "") -> str:
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:
-    """The first row is the header."""
+    """Render an HTML table. The first row is the header."""
 
     def cell(text: str) -> str:
         return '<td class="broken">missed' if text == "MISSED" else f"<td>{escape(text)}"

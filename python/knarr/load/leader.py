@@ -38,11 +38,11 @@ async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
 
 async def find_process(client: HttpClient, word: str) -> RoleProcess:
     """The process with that role, or the API server of the leader. Raises Refusal."""
-    several = await list_members(client)
-    leading = next((each["address"] for each in several if each["leads"]), "")
+    members = await list_members(client)
+    leading = next((each["address"] for each in members if each["leads"]), "")
     if word == LEADER:
         host, _, port = leading.rpartition(":")
-        place = (host.strip("[]"), int(port)) if host and len(several) > 1 else address_of(client.connection.servers[0])
+        place = (host.strip("[]"), int(port)) if host and len(members) > 1 else address_of(client.connection.servers[0])
         pid = await asyncio.to_thread(listener_pid, *place)
         role = role_of(pid) if pid else ""
         if pid is None or role not in KNOWN_ROLES:

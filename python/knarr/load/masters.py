@@ -30,8 +30,8 @@ async def with_all_masters(client: HttpClient, connection: Connection, allow_rem
 
 
 async def _list_masters(client: HttpClient) -> list[str]:
-    """knarr's members, or else the endpoints of the Service `kubernetes`. Those lack masters on loopback, and all have
-    the leader's port."""
+    """The addresses of knarr's members. The fallback, the endpoints of the Service `kubernetes`, omits masters on
+    loopback and gives every master the leader's port."""
     own = [api_address(member["address"]) for member in await list_members(client) if member["address"]]
     if len(own) > 1:
         return own

@@ -71,7 +71,7 @@ class HollowNodes:
         self,
         client: HttpClient,
         *,
-        prefix: str = "node-",  # of the nodes' names
+        prefix: str = "node-",  # node names are this prefix and a number
         pod_start: float = 0.0,  # seconds from a pod's binding until it is Ready
         renewal: float = 10.0,  # seconds between two renewals of a Lease
         watches: int = 1,  # per node, including the watch of its pods
@@ -140,11 +140,10 @@ class HollowNodes:
         number. Raises ApiError."""
         first = self.count + 1
         self.count += count
-        made = merged(
-            merged(_default_node(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {}), node or {}
-        )
-        made["status"].setdefault("allocatable", made["status"]["capacity"])
-        await self._client.wire.do(self.running.add, json.dumps(made), first, count)
+        default = merged(_default_node(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {})
+        template = merged(default, node or {})
+        template["status"].setdefault("allocatable", template["status"]["capacity"])
+        await self._client.wire.do(self.running.add, json.dumps(template), first, count)
         return [f"{self.prefix}{number}" for number in range(first, first + count)]
 
     async def advance(self, seconds: float) -> None:
@@ -155,7 +154,7 @@ class HollowNodes:
 
 def _default_node(name: str, labels: Mapping[str, str]) -> Object:
     now = format_time(clock.now())
-    good = {"status": "True", "reason": "KubeletReady", "message": "this node runs no containers"}
+    ready = {"status": "True", "reason": "KubeletReady", "message": "this node runs no containers"}
     return {
         "apiVersion": "v1",
         "kind": "Node",
@@ -168,7 +167,7 @@ def _default_node(name: str, labels: Mapping[str, str]) -> Object:
         "status": {
             "capacity": {"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"},
             "addresses": [{"type": "Hostname", "address": name}],
-            "conditions": [{"type": "Ready", "lastTransitionTime": now, "lastHeartbeatTime": now} | good],
+            "conditions": [{"type": "Ready", "lastTransitionTime": now, "lastHeartbeatTime": now} | ready],
             "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # its metrics then come from annotations
         },
     }

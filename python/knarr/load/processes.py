@@ -33,8 +33,6 @@ Endpoint = tuple[IPv4Address | IPv6Address, int]
 
 
 class RoleProcess(NamedTuple):
-    """A control plane process."""
-
     role: str  # `server`, `kube-apiserver` etc.; the name of the program for an unknown one
     pid: int
 
@@ -65,7 +63,7 @@ def role_of(pid: int) -> str:
     return ""
 
 
-def _parent(pid: int) -> int:
+def _parent_pid(pid: int) -> int:
     return int((_PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[1])
 
 
@@ -110,7 +108,7 @@ def _pids_by_netns() -> dict[str, list[int]]:
     return members
 
 
-def _reached_namespace(address: str, port: int) -> list[int]:
+def _pids_in_target_netns(address: str, port: int) -> list[int]:
     """The processes of the network namespace in which our connections to an address arrive. The same address may exist
     in several of them, and on another machine, so this looks for the far end of a real connection."""
     namespaces = _pids_by_netns()
@@ -129,7 +127,7 @@ def _reached_namespace(address: str, port: int) -> list[int]:
 def listener_pid(address: str, port: int) -> int | None:
     """The pid of the process that accepts our connections to an address; None if it is not on this machine, or we may
     not inspect it."""
-    members = _reached_namespace(address, port)
+    members = _pids_in_target_netns(address, port)
     for member in members:
         try:
             listening = [each for each in _sockets(member, port) if each.listens]
@@ -167,7 +165,7 @@ def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
     sockets, files = _sockets(server), _open_files(server)
     ends = {(each.remote, each.local) for each in sockets if each.link in files}
     peers = {each.link for each in sockets if (each.local, each.remote) in ends}
-    parent = _parent(server)
+    parent = _parent_pid(server)
     is_supervised = False
     with suppress(OSError):
         is_supervised = any(Path(word).name == "knarr" for word in _command_line(parent)[:3])
@@ -175,7 +173,7 @@ def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
     for pid in _pids_by_netns().get(_network_namespace(server), ()):
         with suppress(OSError):
             role = role_of(pid)
-            if role in roles and ((is_supervised and _parent(pid) == parent) or peers & _open_files(pid)):
+            if role in roles and ((is_supervised and _parent_pid(pid) == parent) or peers & _open_files(pid)):
                 siblings[pid] = role
     return siblings
 

@@ -89,10 +89,10 @@ async def _delete_matching(client: HttpClient, selector: str, resource: Resource
     """Delete the matching objects, and return how many there were."""
     found = await client.list(resource, namespace, label_selector=selector)
     items = found.get("items") or []
-    fresh = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]
-    for start in range(0, len(fresh), _CONCURRENCY):
+    names = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]
+    for start in range(0, len(names), _CONCURRENCY):
         await asyncio.gather(
-            *(_delete(client, resource, name, namespace) for name in fresh[start : start + _CONCURRENCY])
+            *(_delete(client, resource, name, namespace) for name in names[start : start + _CONCURRENCY])
         )
     return len(items)
 

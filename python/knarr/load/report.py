@@ -18,7 +18,7 @@ _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
 
 
 def format_table(rows: Sequence[Sequence[str]]) -> str:
-    """Each column is as wide as its widest text; the first row is the header."""
+    """Align rows in columns that are as wide as their widest cell."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
     return "\n".join(
         "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True)).rstrip() for row in rows
@@ -53,20 +53,16 @@ def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
 
 
 def format_result(result: Result) -> str:
-    parts = [
-        format_table([("WHAT", "COUNT", "FAILED", "P50", "P99", "LIMIT", "LEVEL"), *map(call_cells, result["calls"])])
-    ]
+    figures = ("P50", "P99", "LIMIT", "LEVEL")
+    parts = [format_table([("WHAT", "COUNT", "FAILED", *figures), *map(call_cells, result["calls"])])]
     if result["served"]:
-        head = ("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")
+        head = ("BY THE SERVER'S METRICS", "COUNT", "", *figures)
         # JSON and the HTML page contain all of them; show only the worst here
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
         parts.append(format_table([head, *map(call_cells, worst)]))
     if result["processes"]:
-        parts.append(
-            format_table(
-                [("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(usage_cells, result["processes"])]
-            )
-        )
+        usage_head = ("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY")
+        parts.append(format_table([usage_head, *map(usage_cells, result["processes"])]))
     return "\n".join(["\n\n".join(parts), "", *remarks(result)])
 
 

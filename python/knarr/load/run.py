@@ -1,7 +1,7 @@
 """One run: checks the server, creates namespaces and nodes, runs the steps, removes everything, and judges the
 result.
 
-Created objects are found again by their label, not by memory. So even a request that was in progress when somebody
+Created objects are found again by their label, not from a list. So even a request that was in progress when somebody
 pressed Ctrl-C leaves nothing behind.
 """
 
@@ -121,9 +121,8 @@ class _Run:
                 result |= {"version": version, "began": format_time(began), "seconds": round(seconds, 2)}
                 show(result | figures | {"harness": harness})
             kinds |= {made.resource for made in steps.object_sets.values()}
-            await remove_run_objects(
-                self._client, steps, self._nodes, {each for each in kinds if not each.namespaced}, self._say
-            )
+            cluster_scoped = {each for each in kinds if not each.namespaced}
+            await remove_run_objects(self._client, steps, self._nodes, cluster_scoped, self._say)
         finally:
             steps.close()
             if self._nodes is not None:
@@ -152,15 +151,15 @@ class _Run:
 
     def _result(self, watcher: ServerMonitor, stopped: str) -> Result:
         steps = self._steps
-        rows, judged = steps.recorder.rows(), watcher.served()
+        rows, server_rows = steps.recorder.rows(), watcher.served()
         return {
             "scenario": self._scenario.name,
             "run": self._id,
             "server": self._client.connection.servers[0],
-            "held": not stopped and all(row["held"] for row in [*rows, *judged]),
+            "held": not stopped and all(row["held"] for row in [*rows, *server_rows]),
             "stopped": stopped,
             "calls": rows,
-            "served": judged,
+            "served": server_rows,
             "processes": watcher.processes(),
             "steps": steps.finished_steps,
             "faults": [each | {"gap": steps.recorder.gap(each["at"])} for each in steps.faults],
@@ -169,7 +168,7 @@ class _Run:
             "errors": dict(steps.recorder.errors),
         }
 
-    # ---- before ----
+    # ---- checks before the run ----
 
     async def _fetch_version(self) -> str:
         server = self._client.connection.servers[0]
@@ -241,9 +240,8 @@ class _Run:
             except (Refusal, WaitTimeout):
                 raise
             except Exception as error:  # noqa: BLE001 - whatever somebody's program raises
-                line = (
-                    error.__traceback__.tb_next.tb_lineno if error.__traceback__ and error.__traceback__.tb_next else 0
-                )
+                script_frame = error.__traceback__ and error.__traceback__.tb_next
+                line = script_frame.tb_lineno if script_frame else 0
                 message = f"{self._scenario.name}, line {line}: {type(error).__name__}: {error}"
                 raise Refusal(message, "all objects of this run are removed") from None
 

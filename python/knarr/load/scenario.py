@@ -143,8 +143,6 @@ _STEPS: Final[dict[str, type[SingleStep]]] = {step.word: step for step in get_ar
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A validated scenario."""
-
     name: str
     reader: StepParser
     steps: tuple[Step, ...] = ()
@@ -255,7 +253,7 @@ class StepParser:
 
     def __init__(self, defaults: dict[str, Any]) -> None:
         self._defaults = defaults
-        self._made: dict[str, str] = {}  # template's name to kind
+        self._kinds: dict[str, str] = {}  # the kind of each template, by its name
         self.used: set[str] = set()
 
     def step(self, given: Any, where: str) -> Step:
@@ -268,11 +266,8 @@ class StepParser:
 
     def _step(self, word: str, fields: Any, where: str) -> Step:
         if word == Together.word:
-            if (
-                not isinstance(fields, list)
-                or not fields
-                or any(isinstance(each, dict) and word in each for each in fields)
-            ):
+            steps = fields if isinstance(fields, list) else []
+            if not steps or any(isinstance(each, dict) and word in each for each in steps):
                 raise Refusal(f"{where} (together) is not a list of steps", _MANUAL)
             return Together(tuple(self.step(each, f"{where}.{number}") for number, each in enumerate(fields, 1)))
         if word not in _STEPS:
@@ -296,18 +291,18 @@ class StepParser:
     def _check_references(self, step: SingleStep, where: str) -> None:
         if isinstance(step, Create | Churn):
             name = step.object["metadata"]["name"]
-            if name in self._made:
+            if name in self._kinds:
                 raise Refusal(
                     f"{where}: an earlier step already creates {name!r}", "give each template a different name"
                 )
-            self._made[name] = step.object["kind"]
+            self._kinds[name] = step.object["kind"]
         elif isinstance(step, Scale | Rollout | Delete | Wait):
-            if step.of not in self._made:
-                hint = f"'of' is the metadata.name of a template: {', '.join(self._made) or 'create one first'}"
-                raise Refusal(f"{where}: no earlier step creates {step.of!r}{did_you_mean(step.of, self._made)}", hint)
-            able = {Scale: SCALABLE_KINDS, Rollout: ROLLOUT_KINDS}.get(type(step))
-            if able is not None and self._made[step.of] not in able:
-                raise Refusal(f"{where}: a {self._made[step.of]} cannot do that", f"these can: {', '.join(able)}")
+            if step.of not in self._kinds:
+                hint = f"'of' is the metadata.name of a template: {', '.join(self._kinds) or 'create one first'}"
+                raise Refusal(f"{where}: no earlier step creates {step.of!r}{did_you_mean(step.of, self._kinds)}", hint)
+            supported = {Scale: SCALABLE_KINDS, Rollout: ROLLOUT_KINDS}.get(type(step))
+            if supported is not None and self._kinds[step.of] not in supported:
+                raise Refusal(f"{where}: a {self._kinds[step.of]} cannot do that", f"these can: {', '.join(supported)}")
 
 
 def _validate_fields(given: Any, known: Any, where: str) -> dict[str, Any]:
@@ -339,8 +334,11 @@ def _parse_number(name: str, text: str) -> str | float:
     return text
 
 
-def _integer_at_least(least: int) -> Callable[[Any], bool]:
-    return lambda value: isinstance(value, int) and not isinstance(value, bool) and value >= least
+def _integer_at_least(least: int) -> tuple[str, Callable[[Any], bool]]:
+    def is_valid(value: Any) -> bool:
+        return isinstance(value, int) and not isinstance(value, bool) and value >= least
+
+    return f"a whole number, at least {least}", is_valid
 
 
 def _is_positive(value: Any) -> bool:
@@ -376,22 +374,22 @@ _SECONDS: Final = ("a number of seconds greater than 0", _is_positive)
 _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "about": ("a text", _is_text),
     "steps": ("a list", lambda value: isinstance(value, list)),
-    "nodes": ("a whole number, at least 0", _integer_at_least(0)),
-    "namespaces": ("a whole number, at least 1", _integer_at_least(1)),
+    "nodes": _integer_at_least(0),
+    "namespaces": _integer_at_least(1),
     "namespace": (
         "a name in lower case, of at most 42 characters, or metadata with name, labels, annotations",
         lambda value: _is_name(value) or _is_metadata(value),
     ),
     "node": ("a mapping with changes to the default Node", lambda value: isinstance(value, dict)),
-    "watches": ("a whole number, at least 1", _integer_at_least(1)),
+    "watches": _integer_at_least(1),
     "profile": ("'kubelet' or 'agent'", lambda value: value in ("kubelet", "agent")),
     "renewal": ("a number of seconds, at least 1", lambda value: _is_positive(value) and value >= 1),
     "process": ("a text", _is_text),
     "after": ("a number of seconds, at least 0", lambda value: value == 0 or _is_positive(value)),
     "pod_start": _SECONDS,
     "object": ("a manifest with apiVersion, kind, a short metadata.name and no namespace", _is_manifest),
-    "count": ("a whole number, at least 1", _integer_at_least(1)),
-    "replicas": ("a whole number, at least 0", _integer_at_least(0)),
+    "count": _integer_at_least(1),
+    "replicas": _integer_at_least(0),
     "rate": ("a number per second, greater than 0", _is_positive),
     "duration": _SECONDS,
     "lifetime": _SECONDS,

@@ -77,7 +77,7 @@ class Recorder:
     def _row(self, call: Call) -> dict[str, Any]:
         times, latencies = self._samples[call]
         ordered = sorted(latencies)
-        most = latency_limit(call)
+        limit_seconds = latency_limit(call)
         buckets: defaultdict[int, list[float]] = defaultdict(list)
         for at, seconds in zip(times, latencies, strict=True):
             buckets[int(at)].append(seconds)
@@ -87,8 +87,8 @@ class Recorder:
             "failed": sum(seconds == FAILED for seconds in ordered),
             "p50_ms": _ms(percentile(ordered, 50)),
             "p99_ms": _ms(percentile(ordered, 99)),
-            "limit_ms": _ms(most) if most is not None else None,
-            "held": most is None or percentile(ordered, 99) <= most,
+            "limit_ms": _ms(limit_seconds) if limit_seconds is not None else None,
+            "held": limit_seconds is None or percentile(ordered, 99) <= limit_seconds,
             # second of the run, how many requests began in it, their 99th percentile
             "seconds": [[at, len(some), _ms(percentile(sorted(some), 99))] for at, some in sorted(buckets.items())],
         }

@@ -29,7 +29,7 @@ from knarr.load.slo import FAILED, Call, Recorder
 from knarr.sdk.kinds import Kinds
 
 LABEL: Final = "knarr.dev/load"
-_SILENCE_MAX: Final = 10.0  # seconds that a server may be away before the run gives up
+_SILENCE_MAX: Final = 10.0  # seconds that a server may be silent before the run gives up
 _OUTAGE_MAX: Final = 60.0  # Replaces _SILENCE_MAX once the run itself has caused a fault.
 _POLL_SECONDS: Final = 0.05  # between checks of running requests
 _COLLECT_SECONDS: Final = 0.25  # between checks of the background activity
@@ -47,8 +47,6 @@ class WaitTimeout(Exception):
 
 
 class Progress:
-    """The progress of a step."""
-
     def __init__(self, what: str, total: int, max_seconds: float | None = None) -> None:
         """`max_seconds` is the timeout of a step that waits instead of sending requests."""
         self.what, self.total, self.done, self._max_seconds = what, total, 0, max_seconds
@@ -203,16 +201,14 @@ class Steps:
     async def _run_single_step(self, step: scenario.SingleStep) -> Progress:
         match step:
             case scenario.Create():
-                return await self._create(f"create {_template_name(step.object)}", step, step.count)
+                return await self._create(step, step.count)
             case scenario.Churn():
-                return await self._create(
-                    f"churn {_template_name(step.object)}", step, _request_count(step), step.lifetime
-                )
+                return await self._create(step, _request_count(step), step.lifetime)
             case scenario.Scale():
-                return await self._patch(step, "scale", {"spec": {"replicas": step.replicas}}, "scale")
+                return await self._patch(step, {"spec": {"replicas": step.replicas}}, "scale")
             case scenario.Rollout():
                 at = {"kubectl.kubernetes.io/restartedAt": format_micro_time(clock.now())}
-                return await self._patch(step, "rollout", {"spec": {"template": {"metadata": {"annotations": at}}}})
+                return await self._patch(step, {"spec": {"template": {"metadata": {"annotations": at}}}})
             case scenario.Delete():
                 objects = self.object_sets[step.of]
                 call, paths = Call("delete", objects.resource.plural), self._paths(objects)
@@ -230,10 +226,7 @@ class Steps:
             case scenario.Wait():
                 objects = self.object_sets[step.of]
                 wanted = [(self._key(objects, number), revision) for number, revision in objects.revisions.items()]
-                progress, late = await self.wait(objects.resource, wanted, step.until, step.timeout, step.of)
-                if late:
-                    raise WaitTimeout(late)
-                return progress
+                return await self._wait(objects.resource, wanted, step)
             case scenario.Kill():
                 return await self._kill(step)
             case scenario.Fail():
@@ -242,30 +235,28 @@ class Steps:
                 return await self._pause("pause", step.duration)
 
     async def _create(
-        self, what: str, step: scenario.Create | scenario.Churn, count: int, lifetime: float | None = None
+        self, step: scenario.Create | scenario.Churn, count: int, lifetime: float | None = None
     ) -> Progress:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
-        self.object_sets[_template_name(template)] = objects = ObjectSet(resource, _template_name(template))
+        name = template["metadata"]["name"]
+        self.object_sets[name] = objects = ObjectSet(resource, name)
         item = template | {"metadata": template["metadata"] | {"name": f"{objects.name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
         paths = [resource.path(space) for space in spaces]
         calls = [Call("create", resource.plural), Call("delete", resource.plural)]
         delete = None if lifetime is None else (lifetime, self._paths(objects), _DELETE)
-        numbers = range(count)
         return await self._send_requests(
-            what, calls, "POST", paths, numbers, step.rate, objects, body=body, delete=delete
+            f"{step.word} {name}", calls, "POST", paths, range(count), step.rate, objects, body=body, delete=delete
         )
 
-    async def _patch(
-        self, step: scenario.Scale | scenario.Rollout, verb: str, patch: Object, subresource: str = ""
-    ) -> Progress:
+    async def _patch(self, step: scenario.Scale | scenario.Rollout, patch: Object, subresource: str = "") -> Progress:
         objects = self.object_sets[step.of]
         call = Call("patch", f"{objects.resource.plural}/{subresource}" if subresource else objects.resource.plural)
         paths = self._paths(objects, f"/{subresource}" if subresource else "")
         numbers, body = list(objects.revisions), json.dumps(patch)
-        what = f"{verb} {step.of}"
+        what = f"{step.word} {step.of}"
         return await self._send_requests(
             what, [call], "PATCH", paths, numbers, step.rate, objects, body=body, content_type=_MERGE
         )
@@ -324,7 +315,7 @@ class Steps:
         for number, is_deletion, age, took, revision, failed in responses:
             call = calls[is_deletion]
             error = None if failed is None else transport_error(*failed, None)
-            if isinstance(error, NotFound) and call.verb == "delete":  # a controller was faster
+            if isinstance(error, NotFound) and call.verb == "delete":  # a controller has already deleted it
                 error = None
             if isinstance(error, _SCENARIO_ERRORS):
                 message = f"{call.verb} {call.resource}: {error.message}"
@@ -354,21 +345,20 @@ class Steps:
 
     # ---- waiting ----
 
-    async def wait(
-        self, resource: Resource, wanted: list[tuple[str, int]], until: str, max_seconds: float, what: str
-    ) -> tuple[Progress, str]:
-        """Wait until all objects are ready, bound, or gone. Also returns a message after a timeout, or ""."""
+    async def _wait(self, resource: Resource, wanted: list[tuple[str, int]], step: scenario.Wait) -> Progress:
+        """Wait until all objects are ready, bound, or gone. Raises WaitTimeout."""
+        what, until, max_seconds = step.of, step.until, step.timeout
         track = self.track(resource)
         track.want(wanted)
         with self.showing(Progress(f"wait until {what} {until}", len(wanted), max_seconds)) as progress:
             while not track.synced or progress.done < len(wanted):
                 if time.monotonic() > progress.began + max_seconds:
                     done = f"{progress.done} of {len(wanted)} {resource.plural} of {what!r}"
-                    return progress, f"{done} were {until} within {max_seconds:g} s"
+                    raise WaitTimeout(f"{done} were {until} within {max_seconds:g} s")
                 await asyncio.sleep(_POLL_SECONDS)
                 if track.synced:
                     progress.done = len(wanted) - track.missing(until)
-        return progress, ""
+        return progress
 
     async def _pause(self, what: str, seconds: float) -> Progress:
         with self.showing(Progress(what, 1, seconds)) as progress:
@@ -402,11 +392,6 @@ class Steps:
 
     def _record_fault(self, what: str) -> None:
         self.faults.append({"fault": what, "at": round(time.monotonic() - self.recorder.began, 2)})
-
-
-def _template_name(template: Object) -> str:
-    name: str = template["metadata"]["name"]
-    return name
 
 
 def _request_count(step: scenario.Churn | scenario.List) -> int:

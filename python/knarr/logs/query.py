@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 SEARCH_PATH = "/knarr/v1/logs"
 COMPONENTS = ("supervisor", "server", "controllers", "agent", "containerd")
 
-_TEXTS = {
+_TEXT_PARAMS = {
     "namespace": "namespace",
     "pod": "pod",
     "container": "container",
@@ -25,7 +25,7 @@ _TEXTS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
-_COMMON = ("timeout", "pretty")  # clients add them to any request, and the gateway applies the timeout
+_IGNORED_PARAMS = ("timeout", "pretty")  # clients add them to any request, and the gateway applies the timeout
 _PATTERN_CHARACTERS_MAX = 4096
 _FOLDED_CLASSES_MAX = 16  # Case folding is slow: the regex compiler visits every character of a class.
 _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
@@ -59,10 +59,10 @@ class LogQuery:
         for name, value in params:
             if name == "where":
                 where.append(value)
-            elif _TEXTS.get(name, name) in found:
+            elif _TEXT_PARAMS.get(name, name) in found:
                 raise ValueError(f"{name} is given twice")
-            elif name in _TEXTS:
-                found[_TEXTS[name]] = value
+            elif name in _TEXT_PARAMS:
+                found[_TEXT_PARAMS[name]] = value
             elif name in _NUMBERS:
                 if not (value.isascii() and value.isdecimal() and len(value) < 20 and int(value) < 1 << 63):
                     raise ValueError(f"{name} must be a number that is not negative, not {value!r}")
@@ -71,7 +71,7 @@ class LogQuery:
                 if value not in ("true", "false"):
                     raise ValueError(f"{name} must be true or false, not {value!r}")
                 found[name] = value == "true"
-            elif name not in _COMMON:
+            elif name not in _IGNORED_PARAMS:
                 raise ValueError(f"unknown parameter {name!r}")
         query = LogQuery(**found, where=tuple(where))
         if check:
@@ -104,7 +104,7 @@ class LogQuery:
     def params(self) -> list[tuple[str, str]]:
         """Encode the search as URL query parameters."""
         return [
-            *((name, text) for name, field in _TEXTS.items() if (text := getattr(self, field))),
+            *((name, text) for name, field in _TEXT_PARAMS.items() if (text := getattr(self, field))),
             *(("where", each) for each in self.where),
             *((name, str(number)) for name in _NUMBERS if (number := getattr(self, name)) is not None),
             *((name, "true") for name in _FLAGS if getattr(self, name)),

@@ -72,7 +72,7 @@ class LocalPods:
         return [pod for pod in self._pods() if pod.address]
 
     def attachments(self) -> list[Attachment]:
-        """Return the attachments of pods with a CNI result. They are cached, being final once a pod has an IP."""
+        """Return the attachments of pods with a CNI result. They are cached, since a result never changes."""
         known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
         self._attachments = {each: known[each] if each in known else self._read_attachment(each) for each in sandboxes}
         return [each for each in self._attachments.values() if each is not None]

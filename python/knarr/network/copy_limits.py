@@ -11,19 +11,19 @@ from knarr.kits.shares import FairBudget
 from knarr.network.services import Key, source_ranges
 
 NAMESPACE_BYTES_MAX = 32 << 20
-"""Enough for about 150,000 endpoints."""
+"""A namespace's share of one watch, enough for about 150,000 endpoints."""
 NAMESPACE_BYTES_MIN = 1 << 20
 SHARES = 4
 SELECTOR_BYTES_MAX = 1024
 
 
 class CopyLimit:
-    """The memory limit of one watch. fields: returns the parts of an object that the node keeps.
-    fallback: returns a small replacement for an object that does not fit, or None to treat it as deleted.
-    """
+    """The memory limit of one watch."""
 
     def __init__(
-        self, fields: Callable[[Object], list[Any]], fallback: Callable[[Object], Object | None] = lambda _: None
+        self,
+        fields: Callable[[Object], list[Any]],  # returns the parts of an object that the node keeps
+        fallback: Callable[[Object], Object | None] = lambda _: None,  # shrinks an oversized object; None drops it
     ) -> None:
         self._fields, self.fallback = fields, fallback
         self._bytes = FairBudget(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)

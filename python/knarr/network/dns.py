@@ -2,7 +2,7 @@
 address.
 
 The Service kube-dns has the same cluster address on all nodes, and each node answers queries itself. The address is
-assigned to a link of the node that leads nowhere, so that queries from the node and its pods are delivered locally.
+assigned to an unconnected link of the node, so that queries from the node and its pods are delivered locally.
 
 The server does not bind port 53: it would conflict with a server of the host that listens on all addresses, such as
 dnsmasq, whichever starts first. The table `ip knarr-dns` redirects the queries to another port. It does the same for

@@ -24,8 +24,8 @@ def rules(cluster_cidr: str) -> list[list[str]]:
 def allow_pod_traffic(cluster_cidr: str) -> None:
     """Insert the rules at the top of Docker's chain. Does nothing if there is no such chain. Raises OSError."""
     wanted = rules(cluster_cidr)
-    there = installed_rules()
-    if there is None or all(["-A", CHAIN, *rule] in there for rule in wanted):
+    installed = installed_rules()
+    if installed is None or all(["-A", CHAIN, *rule] in installed for rule in wanted):
         return
     remove()
     for rule in wanted:

@@ -122,17 +122,17 @@ class BalancingChain:
             return [*masquerade, draw, f"goto {pick}"]
         client, clients = f"ip saddr . {SERVICE}", AFFINITY_PREFIX + self.namespace
         # Each connection restarts the timeout, so a client that keeps coming keeps its endpoint.
-        remember = f"update @{clients} {{ {client} timeout {self.affinity}s : {NUMBER} }}"
-        recall = f"{NUMBER} set {client} map @{clients}"
+        save_affinity = f"update @{clients} {{ {client} timeout {self.affinity}s : {NUMBER} }}"
+        load_affinity = f"{NUMBER} set {client} map @{clients}"
         ids = f"{NODE_PORT} . {NUMBER} map @node_ids" if self.node_port else f"{SERVICE} . {NUMBER} map @ids"
         return [
             *masquerade,
-            f"{recall} {remember} jump {pick}",
+            f"{load_affinity} {save_affinity} jump {pick}",
             # If the jump returns, the endpoint is gone. Delete the entry, because `update` keeps the old value.
-            f"{recall} delete @{clients} {{ {client} : {NUMBER} }}",
+            f"{load_affinity} delete @{clients} {{ {client} : {NUMBER} }}",
             draw,
             f"{NUMBER} set {ids}",
-            remember,
+            save_affinity,
             f"goto {pick}",
         ]
 
@@ -164,16 +164,16 @@ def service_elements(
     changed in place. zone: this node's zone. denied: (address, protocol, port) of ports that are already taken; the
     address of a node port is "".
     """
-    made = Elements()
+    elements = Elements()
     current = set(map(port_key, service.ports)) if service.has_rules else set()
     for stale in [key for key in numbering if key.rpartition(" ")[0] not in current]:
         del numbering[stale]
     if not service.has_rules:
-        return made
+        return elements
     cluster = [each for each in service.cluster_addresses if ":" not in each]
     by_port, guarded, guard = backends.by_port(), set(service.guarded), ""
     if guarded:
-        made.chains.add(sources := SourceRangeChain.of(service.sources))
+        elements.chains.add(sources := SourceRangeChain.of(service.sources))
         guard = f"goto {sources.name}"
     for port in service.ports:
         outside = [each for each in service.addresses_for(port) if (each, port.protocol, port.port) not in denied]
@@ -192,25 +192,26 @@ def service_elements(
         serving = [(each.address, number) for each, number in candidates if port.protocol == "udp" and each.serving]
         for address in cluster:
             # without endpoints, the filter chain refuses packets to the Service's address
-            add_port(
-                made, "services", f"{address} . {port.protocol} . {port.port}", PortTargets(service, internal, serving)
-            )
+            key = f"{address} . {port.protocol} . {port.port}"
+            add_port(elements, "services", key, PortTargets(service, internal, serving))
         # An external address may be this node's own, so only the Service's ports are intercepted or refused.
-        reached = PortTargets(service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL)
+        external_targets = PortTargets(
+            service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL
+        )
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
-            if not add_port(made, "services", key, reached):
-                made.add("refused", key)
+            if not add_port(elements, "services", key, external_targets):
+                elements.add("refused", key)
         for address in sorted(guarded.intersection(outside)):
-            made.add("guarded", f"{address} . {port.protocol} . {port.port}", guard)
+            elements.add("guarded", f"{address} . {port.protocol} . {port.port}", guard)
         if port.node_port and ("", port.protocol, port.node_port) not in denied:
             key = f"{port.protocol} . {port.node_port}"
-            if not add_port(made, "node_ports", key, reached):
-                made.add("refused_node_ports", key)
+            if not add_port(elements, "node_ports", key, external_targets):
+                elements.add("refused_node_ports", key)
         for address, _ in {*internal, *external, *(here or ())}:
-            made.add("hairpin", f"{address} . {address}")
+            elements.add("hairpin", f"{address} . {address}")
     for address in cluster:
-        made.add("addresses", address)
-    return made
+        elements.add("addresses", address)
+    return elements
 
 
 class PortTargets(NamedTuple):
@@ -223,30 +224,29 @@ class PortTargets(NamedTuple):
     first: int = FIRST  # the lowest endpoint number
 
 
-def add_port(made: Elements, name: str, key: str, draw: PortTargets) -> bool:
+def add_port(elements: Elements, name: str, key: str, port: PortTargets) -> bool:
     """Map a key of the map `name` to its endpoints; False if there are none."""
-    if not draw.chosen:
+    if not port.chosen:
         return False
     node_port = name == "node_ports"
-    here = None if draw.here is None else len(draw.here)
-    affinity = draw.service.affinity_seconds
-    if namespace := draw.service.namespace if affinity else "":
-        made.maps.setdefault(AFFINITY_PREFIX + namespace, {})
-    verdict, chains = _verdict_and_chains(
-        BalancingChain(len(draw.chosen), draw.first, node_port, affinity, here, namespace)
-    )
-    made.chains |= chains
-    made.add(name, key, verdict)
+    here = None if port.here is None else len(port.here)
+    affinity = port.service.affinity_seconds
+    if namespace := port.service.namespace if affinity else "":
+        elements.maps.setdefault(AFFINITY_PREFIX + namespace, {})
+    chain = BalancingChain(len(port.chosen), port.first, node_port, affinity, here, namespace)
+    verdict, chains = _verdict_and_chains(chain)
+    elements.chains |= chains
+    elements.add(name, key, verdict)
     targets, ids = ("node_endpoints", "node_ids") if node_port else ("endpoints", "ids")
-    for first, chosen in ((draw.first, draw.chosen), (FIRST_LOCAL, draw.here or [])):
-        stable = affinity_ids(chosen, first) if draw.service.affinity_seconds else {}
+    for first, chosen in ((port.first, port.chosen), (FIRST_LOCAL, port.here or [])):
+        stable = affinity_ids(chosen, first) if port.service.affinity_seconds else {}
         for number, endpoint in enumerate(chosen, first):
             if stable:
-                made.add(ids, f"{key} . {number:#x}", f"{stable[endpoint]:#x}")
-            made.add(targets, f"{key} . {stable.get(endpoint, number):#x}", "{} . {}".format(*endpoint))
-    spare = sorted(set(draw.serving).difference(draw.chosen))[:ENDPOINTS_MAX]
+                elements.add(ids, f"{key} . {number:#x}", f"{stable[endpoint]:#x}")
+            elements.add(targets, f"{key} . {stable.get(endpoint, number):#x}", "{} . {}".format(*endpoint))
+    spare = sorted(set(port.serving).difference(port.chosen))[:ENDPOINTS_MAX]
     for number, endpoint in enumerate(spare, FIRST_SPARE):
-        made.add(targets, f"{key} . {number:#x}", "{} . {}".format(*endpoint))
+        elements.add(targets, f"{key} . {number:#x}", "{} . {}".format(*endpoint))
     return True
 
 
@@ -278,8 +278,8 @@ def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoi
     wanted = list(dict.fromkeys((endpoint.address, port) for endpoint, port in chosen))[:ENDPOINTS_MAX]
     staying = set(wanted)
     kept: list[tuple[str, int] | None] = [each if each in staying else None for each in numbering.get(key, [])]
-    there = set(kept)
-    new = deque(each for each in wanted if each not in there)
+    numbered = set(kept)
+    new = deque(each for each in wanted if each not in numbered)
     for i, each in enumerate(kept):
         if each is None and new:
             kept[i] = new.popleft()
@@ -308,13 +308,13 @@ class Difference:
 
     @staticmethod
     def of(changes: Iterable[Change[str]], chains: Iterable[Chain], maps: Iterable[str]) -> Difference:
-        made = Difference(chains=sorted(chains, key=lambda chain: chain.name), maps=maps)
+        result = Difference(chains=sorted(chains, key=lambda chain: chain.name), maps=maps)
         for name, key, before, after in changes:
             if before is not None:
-                made.delete.append((name, key))
+                result.delete.append((name, key))
             if after is not None:
-                made.add.append((name, key, after))
-        return made
+                result.add.append((name, key, after))
+        return result
 
     def __bool__(self) -> bool:
         return bool(self.delete or self.add or self.chains)

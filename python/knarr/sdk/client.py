@@ -162,14 +162,11 @@ class Client(LogSearch):
         """Yield each page's objects, with the resourceVersion of the list."""
         resource = (await self._kinds.find(kind)).resource
         scope = self._kinds.search_namespace(resource, namespace)
+        labels, fields = format_selector(labels), format_selector(fields)
         params = {"limit": str(page)}
         while True:
             response = await self._http.list(
-                resource,
-                scope,
-                label_selector=format_selector(labels),
-                field_selector=format_selector(fields),
-                params=params,
+                resource, scope, label_selector=labels, field_selector=fields, params=params
             )
             items = response.get("items") or []
             for item in items:  # a list states the type of its items only once
@@ -203,15 +200,8 @@ class Client(LogSearch):
                 revision = listed
                 for item in items:
                     yield Event("ADDED", item)
-        events = changes(
-            self._http,
-            resource,
-            scope,
-            revision,
-            labels=format_selector(labels),
-            fields=format_selector(fields),
-            deadline=deadline,
-        )
+        labels, fields = format_selector(labels), format_selector(fields)
+        events = changes(self._http, resource, scope, revision, labels=labels, fields=fields, deadline=deadline)
         try:
             async for event in events:
                 yield Event(*event)
@@ -394,7 +384,7 @@ class Client(LogSearch):
                 raise InputError(f"this {item.kind} has no metadata.name")
             scope = self._kinds.namespace(resource, namespace or meta.get("namespace"))
             if resource == PODS and any(each.metadata.name == scope for each in prerequisites):
-                await self._wait_for_account(item, scope)
+                await self._wait_for_service_account(item, scope)
             results[index] = await write(item, Target(resource, scope, meta.get("name") or ""))
             if _is_prerequisite(item) and not dry_run:
                 prerequisites.append(results[index])
@@ -409,7 +399,7 @@ class Client(LogSearch):
             if any(f"{crd.spec.group}/{each.name}" == item.apiVersion and each.served for each in crd.spec.versions):
                 await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
 
-    async def _wait_for_account(self, pod: Object, namespace: str) -> None:
+    async def _wait_for_service_account(self, pod: Object, namespace: str) -> None:
         """Wait for a new namespace's default ServiceAccount, without which the pod would be rejected."""
         if (pod.get("spec") or {}).get("serviceAccountName") in (None, "", "default"):
             with suppress(WaitTimeout, Forbidden):  # try the pod anyway, and let the server decide

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Any, Protocol
@@ -23,12 +24,10 @@ class _Client(Protocol):
     """What an informer needs of the SDK's client."""
 
     _kinds: Kinds
+    namespace: str
 
     @property
     def http(self) -> HttpClient: ...
-
-    @property
-    def namespace(self) -> str: ...
 
 
 class Informer:
@@ -121,23 +120,17 @@ class SyncInformer:
 
     def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer]]) -> None:
         self._make = make
-        self._informer: Informer | None = None
-        self._failure: BaseException | None = None
-        self._started = threading.Event()
-        self._end: Callable[[], object] | None = None
+        self._started: Future[Informer] = Future()
+        self._request_stop: Callable[[], object] | None = None
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), name="knarr-informer", daemon=True)
 
     def __enter__(self) -> Informer:
         self._thread.start()
-        self._started.wait()
-        if self._failure is not None:
-            raise self._failure
-        assert self._informer is not None
-        return self._informer
+        return self._started.result()
 
     def __exit__(self, *exc: object) -> None:
-        if self._end is not None:
-            self._end()
+        if self._request_stop is not None:
+            self._request_stop()
         self._thread.join()
 
     async def _run(self) -> None:
@@ -145,10 +138,9 @@ class SyncInformer:
         try:
             client, informer = self._make()
             async with client, informer:
-                self._informer, self._end = informer, partial(loop.call_soon_threadsafe, stop.set)
-                self._started.set()
+                self._request_stop = partial(loop.call_soon_threadsafe, stop.set)
+                self._started.set_result(informer)
                 await stop.wait()
-        except Exception as error:  # noqa: BLE001 - raised again by __enter__, in the caller's thread
-            self._failure = error
-        finally:
-            self._started.set()
+        except BaseException as error:  # noqa: BLE001 - raised again by __enter__, in the caller's thread
+            if not self._started.done():
+                self._started.set_exception(error)

@@ -93,11 +93,9 @@ class Kinds:
             namespace = namespace if namespace is not None else meta.get("namespace")
         elif isinstance(what, str) and not name:
             kind, _, name = what.rpartition("/")
-            if not kind:
-                if not default:
-                    raise InputError(f"{what!r} names a kind but no object: write '{what}/NAME'")
-                kind = default
-            what = kind
+            if not kind and not default:
+                raise InputError(f"{what!r} names a kind but no object: write '{what}/NAME'")
+            what = kind or default
         found = (await self.find(what)).resource
         if not name:
             raise InputError(f"this {found.kind} has no metadata.name")

@@ -47,7 +47,7 @@ class LogSearch:
         where: fields of JSON lines, as `level=error`, `level!=debug` or a mapping.
         since, until: "2h" (ago), seconds, a timedelta, an RFC 3339 time or a datetime.
         system: knarr's own logs.
-        on_notice: is told about missing lines; by default, they cause a warning.
+        on_notice: called when lines are missing; the default is a warning.
         Raises PartialResult after the last line if a node did not respond.
         """
         pod = workload = ""

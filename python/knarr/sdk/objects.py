@@ -60,10 +60,10 @@ def wrap_dicts(value: Any) -> Any:
     if isinstance(value, dict):
         if type(value) is Object:
             return value
-        made = Object()
+        wrapped = Object()
         for key, member in value.items():
-            made[key] = wrap_dicts(member)
-        return made
+            wrapped[key] = wrap_dicts(member)
+        return wrapped
     if isinstance(value, list):
         return [wrap_dicts(member) for member in value]
     return value

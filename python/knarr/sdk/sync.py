@@ -53,8 +53,7 @@ class SyncSession:
         return finish(self._session.read())
 
     def __iter__(self) -> Iterator[tuple[int, bytes]]:
-        while (message := self.read()) is not None:
-            yield message
+        yield from iter(self.read, None)
 
     def __enter__(self) -> SyncSession:
         return self
@@ -217,8 +216,8 @@ class SyncClient:
         **options: Any,
     ) -> Ended | SyncSession:
         """(exit_code, stdout, stderr), or with stdin=True an interactive session."""
-        made = self._client.exec(pod, command, container, stdin=stdin, **options)
-        return SyncSession(finish(made.__aenter__())) if stdin is True else finish(made._run())
+        pending = self._client.exec(pod, command, container, stdin=stdin, **options)
+        return SyncSession(finish(pending.__aenter__())) if stdin is True else finish(pending._run())
 
     def attach(self, pod: Any, container: str = "", **options: Any) -> SyncSession:
         return SyncSession(finish(self._client.attach(pod, container, **options).__aenter__()))

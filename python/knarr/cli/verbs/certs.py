@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
 from knarr.cli import options
@@ -25,9 +23,7 @@ def status(data_dir: str | None, output: str | None) -> None:
 
     found = list_certificates(load(data_dir))
     if output == "json":
-        rows = [{"name": each.name, "expires": format_time(each.expires)} for each in found]
-        click.echo(json.dumps(rows, indent=1))
-        return
+        return options.print_json([{"name": each.name, "expires": format_time(each.expires)} for each in found])
     click.echo(f"{'CERTIFICATE':<16}{'EXPIRES':<22}LEFT")
     for each in found:
         click.echo(f"{each.name:<16}{format_time(each.expires)}  {each.days}d")
@@ -40,5 +36,5 @@ def renew(data_dir: str | None, due: bool) -> None:
     """Renew the certificates. Running processes load them within a minute, without a restart."""
     from knarr.cluster.pki.renewal import renew
 
-    made = renew(load(data_dir), due)
-    click.echo(f"renewed: {', '.join(made)}" if made else "no certificate needs renewal")
+    names = renew(load(data_dir), due)
+    click.echo(f"renewed: {', '.join(names)}" if names else "no certificate needs renewal")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import click
@@ -27,7 +26,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
         rows = [
             {"name": name, "status": each.status, "message": each.message, "fix": each.fix} for name, each in results
         ]
-        click.echo(json.dumps({"ok": not failed, "checks": rows}, indent=1))
+        options.print_json({"ok": not failed, "checks": rows})
     else:
         for name, result in results:
             click.echo(f"{result.status:9}{name:15}{result.message}")

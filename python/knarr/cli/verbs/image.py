@@ -55,9 +55,9 @@ def ls(data_dir: str | None) -> None:
     from knarr.cluster import images
 
     rows = [("IMAGE", "DIGEST", "SIZE", "NODES")]
-    for entry, there, wanted in images.list_images(load_config(data_dir)):
+    for entry, loaded_nodes, wanted in images.list_images(load_config(data_dir)):
         digest = entry.digest.removeprefix("sha256:")[:12]
-        rows.append((entry.name, digest, f"{entry.size / 1e6:.1f} MB", f"{there}/{wanted}"))
+        rows.append((entry.name, digest, f"{entry.size / 1e6:.1f} MB", f"{loaded_nodes}/{wanted}"))
     width = [max(len(row[i]) for row in rows) for i in range(4)]
     for row in rows:
         click.echo("  ".join(text.ljust(width[i]) for i, text in enumerate(row)).rstrip())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import click
@@ -34,8 +33,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
             "node_token": node.text,
             "master_token": master.text,
         }
-        click.echo(json.dumps(found, indent=1))
-        return
+        return options.print_json(found)
     click.echo(f"""To add a node, run this as root on another host within a day:
 
   {tokens.join_command(config, node)}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from functools import partial
 
 import click
@@ -47,7 +46,7 @@ def status(data_dir: str | None, output: str | None) -> None:
 
     found = rotation.status(load(data_dir))
     if output == "json":
-        click.echo(json.dumps(found, indent=1))
+        options.print_json(found)
     elif found["stage"] is None:
         click.echo("no key has been replaced")
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 
@@ -82,14 +83,8 @@ def command(
         nonlocal held
         held = result["held"]
         if html is not None:
-            with open(html, "w", encoding="utf-8") as file:
-                file.write(html_report.render_page(result))
-        if output == "json":
-            import json
-
-            click.echo(json.dumps(result))
-        else:
-            click.echo(report.format_result(result))
+            Path(html).write_text(html_report.render_page(result), encoding="utf-8")
+        click.echo(json.dumps(result) if output == "json" else report.format_result(result))
 
     asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))
     context.exit(0 if held else 1)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
 from knarr.cli import options
@@ -27,8 +25,7 @@ def list_(data_dir: str | None, output: str | None) -> None:
     found = admin_client.get_members(load(data_dir))
     members = found["members"]
     if output == "json":
-        click.echo(json.dumps(members, indent=1))
-        return
+        return options.print_json(members)
     click.echo(f"{'NAME':<20}{'ADDRESS':<24}{'ROLE':<10}{'HEARD':<7}LAG")
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -92,7 +91,7 @@ def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any
 def status(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Show what a file contains."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
-        click.echo(json.dumps(snapshots.status(local, read_identities(identity)), indent=1))
+        options.print_json(snapshots.status(local, read_identities(identity)))
 
 
 @command.command()

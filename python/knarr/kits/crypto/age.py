@@ -40,7 +40,7 @@ class NoMatchingKey(ValueError):
 
 
 def new_identity() -> bytes:
-    """A private key."""
+    """Generate a private key."""
     return os.urandom(KEY_BYTES)
 
 
@@ -117,9 +117,8 @@ def _unwrap_file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
         share, wrapped = _decode_base64(shares[0]), _decode_base64(body)
         for identity in identities:
             try:
-                key = _wrapping_cipher(identity, share, share + recipient_of(identity)).decrypt(
-                    bytes(12), wrapped, None
-                )
+                cipher = _wrapping_cipher(identity, share, share + recipient_of(identity))
+                key = cipher.decrypt(bytes(12), wrapped, None)
             except InvalidTag:
                 continue
             except ValueError:

@@ -1,4 +1,4 @@
-"""The text form of age's X25519 keys: Bech32 (BIP 173). This needs no crypto library, so settings can be checked."""
+"""The text form of age's X25519 keys: Bech32 (BIP 173). Settings are validated without loading OpenSSL."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ def write_atomic(path: Path, data: bytes, mode: int = 0o644, *, durable: bool = 
 
 
 def make_directory(path: Path, mode: int = 0o777) -> None:
-    """Create a directory and its missing parents, so that they survive a power cut. mode: of the last one."""
+    """Create a directory and its missing parents, so that they survive a power cut. `mode` is for `path` only."""
     missing = [each for each in (path, *path.parents) if not each.exists()]
     path.mkdir(mode, parents=True, exist_ok=True)
     for each in missing:

@@ -16,6 +16,7 @@ import os
 import select
 import signal
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -37,7 +38,7 @@ class Process:
     @classmethod
     def of(cls, pid: int) -> Process | None:
         """The process that currently has this pid, or None."""
-        # The main thread's file: qemu-user makes up a process's own /proc/PID/stat, with another start time.
+        # Read the main thread's file: qemu-user makes up a process's own /proc/PID/stat, with another start time.
         fields = stat_fields(f"/proc/{pid}/task/{pid}/stat")
         return cls(pid, int(fields[19])) if fields and fields[0] not in "ZX" else None
 
@@ -119,10 +120,8 @@ class Process:
         self.reap()
 
     def reap(self) -> None:
-        try:
+        with suppress(ChildProcessError):
             os.waitpid(self.pid, os.WNOHANG)
-        except ChildProcessError:
-            return
 
     async def stop(self, grace_seconds: float) -> None:
         """Send SIGTERM, and SIGKILL after the grace period; returns when it has ended."""

@@ -29,7 +29,7 @@ def type_name(value: Any) -> str:
 
 
 def format_value(value: Any) -> str:
-    """`%v`: `map[a:1 b:[x y]]`"""
+    """Format like `%v`: `map[a:1 b:[x y]]`."""
     match value:
         case None:
             return "<nil>"
@@ -80,7 +80,7 @@ def duration(seconds: float) -> str:
 
 
 def quoted(text: str) -> str:
-    """`%q`, with double quotes."""
+    """Quote and escape a string like `%q`."""
     output = []
     for character in text:
         if character in '"\\':

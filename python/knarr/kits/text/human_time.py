@@ -11,6 +11,18 @@ _MINUTE: Final = 60
 _HOUR: Final = 60 * _MINUTE
 _DAY: Final = 24 * _HOUR
 _YEAR: Final = 365 * _DAY
+_UNIT_SECONDS: Final = {"s": 1, "m": _MINUTE, "h": _HOUR, "d": _DAY, "y": _YEAR}
+#: The units to print for a duration below each limit.
+_UNITS_BELOW: Final = {
+    2 * _MINUTE: "s",
+    10 * _MINUTE: "ms",
+    3 * _HOUR: "m",
+    8 * _HOUR: "hm",
+    2 * _DAY: "h",
+    8 * _DAY: "dh",
+    2 * _YEAR: "d",
+    8 * _YEAR: "yd",
+}
 
 
 def duration(seconds: float) -> str:
@@ -18,25 +30,8 @@ def duration(seconds: float) -> str:
     total = int(seconds)
     if total < -1:
         return "<invalid>"
-    if total < 2 * _MINUTE:
-        return f"{max(total, 0)}s"
-    if total < 10 * _MINUTE:
-        return _format_two_units(total, _MINUTE, "m", 1, "s")
-    if total < 3 * _HOUR:
-        return f"{total // _MINUTE}m"
-    if total < 8 * _HOUR:
-        return _format_two_units(total, _HOUR, "h", _MINUTE, "m")
-    if total < 2 * _DAY:
-        return f"{total // _HOUR}h"
-    if total < 8 * _DAY:
-        return _format_two_units(total, _DAY, "d", _HOUR, "h")
-    if total < 2 * _YEAR:
-        return f"{total // _DAY}d"
-    if total < 8 * _YEAR:
-        return _format_two_units(total, _YEAR, "y", _DAY, "d")
-    return f"{total // _YEAR}y"
-
-
-def _format_two_units(total: int, large: int, large_name: str, small: int, small_name: str) -> str:
-    rest = total % large // small
-    return f"{total // large}{large_name}" + (f"{rest}{small_name}" if rest else "")
+    text, rest = "", max(total, 0)
+    for unit in next((units for limit, units in _UNITS_BELOW.items() if total < limit), "y"):
+        count, rest = divmod(rest, _UNIT_SECONDS[unit])
+        text += f"{count}{unit}" if count else ""
+    return text or "0s"

@@ -1,4 +1,4 @@
-"""Parses and prints RFC 3339 times. Numbers count from 1970, and printed times are in UTC."""
+"""Parses and prints RFC 3339 times. Numbers are Unix times, and printed times are in UTC."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def time_or_none(value: object) -> datetime | None:
 
 
 def seconds_or_zero(value: object) -> float:
-    """Like `time_or_none`, as a number."""
+    """Parse a time to Unix seconds. Returns 0 if it is missing or invalid."""
     time = time_or_none(value)
     return time.timestamp() if time else 0.0
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import socket
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
@@ -117,10 +118,8 @@ def delete_flows(is_stale: Callable[[Flow], bool]) -> int:
     with connect() as kernel:
         found = [flow for flow in parse_flows(request(kernel, GET, DUMP)) if is_stale(flow)]
         for flow in found:
-            try:
+            with suppress(FileNotFoundError):  # the flow has just timed out
                 list(request(kernel, DELETE, ACK, flow.original))
-            except FileNotFoundError:
-                continue  # it timed out just now
     return len(found)
 
 

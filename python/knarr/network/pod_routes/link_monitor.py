@@ -10,7 +10,7 @@ from knarr.network.linux import netlink
 from knarr.network.pod_routes import rtnetlink
 
 QUEUE_BYTES = 64 << 10
-"""Small, because lost announcements count as a change too."""
+"""The socket's buffer. It can be small, because lost announcements count as a change too."""
 
 
 class LinkMonitor:

@@ -86,18 +86,18 @@ def hardware_address(address: IPv4Address) -> str:
 
 def route_entries(here: LocalNode, peer: Peer) -> dict[str, dict[str, str]]:
     """The entries for the routes from here to the pods of another node, by map."""
-    made: dict[str, dict[str, str]] = {}
+    entries: dict[str, dict[str, str]] = {}
     for network in peer.ranges:
         if peer.address == here.address or any(network.overlaps(own) for own in here.ranges):
             continue
         if peer.address in here.segment and not here.always_tunnel:
-            made.setdefault(ROUTES, {})[str(network)] = str(peer.address)
+            entries.setdefault(ROUTES, {})[str(network)] = str(peer.address)
             continue
         gateway, hardware = str(network.network_address), hardware_address(peer.address)
-        made.setdefault(ROUTES, {})[str(network)] = f"{gateway} {TUNNEL}"
-        made.setdefault(NEIGHBOURS, {})[gateway] = hardware
-        made.setdefault(FORWARDS, {})[hardware] = str(peer.address)
-    return made
+        entries.setdefault(ROUTES, {})[str(network)] = f"{gateway} {TUNNEL}"
+        entries.setdefault(NEIGHBOURS, {})[gateway] = hardware
+        entries.setdefault(FORWARDS, {})[hardware] = str(peer.address)
+    return entries
 
 
 def order_changes(changes: Iterable[Change[str]]) -> list[Change[str]]:

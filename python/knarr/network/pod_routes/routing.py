@@ -51,7 +51,7 @@ class Router:
         self._node, self._always_tunnel = node, always_tunnel
         self._lock = threading.Lock()  # The thread of a cancelled task may still be running `apply`.
         self._peers: dict[str, Peer] = {}
-        self._here: LocalNode | None = None
+        self._local_node: LocalNode | None = None
         self._cluster: list[IPv4Network] = []
         self._desired: MergedMaps[str] = MergedMaps()
         self._skipped: dict[str, str] = {}
@@ -99,21 +99,21 @@ class Router:
     def _plan_routes_to(self, name: str) -> None:
         self._skipped.pop(name, None)
         peer, entries = self._peers.get(name), {}
-        if peer is not None and self._here is not None and name != self._node:
-            if why := why_unroutable(self._here, peer, self._cluster):
+        if peer is not None and self._local_node is not None and name != self._node:
+            if why := why_unroutable(self._local_node, peer, self._cluster):
                 self._skipped[name] = why
             else:
-                entries = route_entries(self._here, peer)
+                entries = route_entries(self._local_node, peer)
         self._desired.put((name,), entries)
 
     def _resync(self, cluster: list[IPv4Network]) -> None:
-        found = read_local_node(self._peers[self._node], self._always_tunnel)
-        if (found, cluster) != (self._here, self._cluster):
-            self._here, self._cluster, self._desired = found, cluster, MergedMaps()
+        local_node = read_local_node(self._peers[self._node], self._always_tunnel)
+        if (local_node, cluster) != (self._local_node, self._cluster):
+            self._local_node, self._cluster, self._desired = local_node, cluster, MergedMaps()
             for name in self._peers:
                 self._plan_routes_to(name)
         self._desired.take()
-        self._tunnel = resync(found, self._desired.whole())
+        self._tunnel = resync(local_node, self._desired.whole())
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
     def _kernel_matches_desired(self) -> bool:
@@ -128,24 +128,24 @@ class Router:
                 return False
             if kind in (rtnetlink.NEW_LINK, rtnetlink.DELETE_LINK):
                 (link,) = rtnetlink.LINK_INDEX.unpack_from(body)
-                if self._here is None or link == self._tunnel or link in self._here.links:
+                if self._local_node is None or link == self._tunnel or link in self._local_node.links:
                     return False
             elif entry := rtnetlink.parse_entry(kind, body, self._tunnel):
                 latest[entry.map, entry.key] = entry.value
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
 
-def resync(found: LocalNode, desired: Maps[str]) -> int:
+def resync(local_node: LocalNode, desired: Maps[str]) -> int:
     """Compare all of the kernel's entries with the desired ones, and correct them. Returns the index of the tunnel's
     link, or 0. Raises OSError."""
     needs_tunnel = bool(desired.get(FORWARDS))
     tunnel = ip_json("-details", "address", "show", "dev", TUNNEL)
-    if tunnel and not (needs_tunnel and is_expected_tunnel(tunnel[0], found)):
+    if tunnel and not (needs_tunnel and is_expected_tunnel(tunnel[0], local_node)):
         ip("link", "delete", TUNNEL)
         tunnel = []
     if needs_tunnel and not tunnel:
         try:
-            make_tunnel(found)
+            make_tunnel(local_node)
         except OSError:
             # Still write the direct routes, which need no tunnel.
             direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
@@ -169,28 +169,28 @@ def read_local_node(own: Peer, always_tunnel: bool) -> LocalNode:
     raise OSError(f"no link in this network namespace has the node's address, {own.address}")
 
 
-def is_expected_tunnel(tunnel: dict[str, Any], found: LocalNode) -> bool:
+def is_expected_tunnel(tunnel: dict[str, Any], local_node: LocalNode) -> bool:
     """Whether the tunnel link is the same as `make_tunnel` would create."""
     addresses = {each.get("local") for each in tunnel["addr_info"] if each["family"] == "inet"}
     data = tunnel.get("linkinfo", {}).get("info_data", {})
     return (
-        data.get("local") == str(found.address)
+        data.get("local") == str(local_node.address)
         and "UP" in tunnel["flags"]
-        and tunnel["address"] == hardware_address(found.address)
-        and tunnel["mtu"] == found.mtu - TUNNEL_BYTES
-        and addresses == {str(found.ranges[0].network_address)}
+        and tunnel["address"] == hardware_address(local_node.address)
+        and tunnel["mtu"] == local_node.mtu - TUNNEL_BYTES
+        and addresses == {str(local_node.ranges[0].network_address)}
     )
 
 
-def make_tunnel(found: LocalNode) -> None:
+def make_tunnel(local_node: LocalNode) -> None:
     """Create the VXLAN link. Its address is the unused first one of the pod range, from which the node reaches pods."""
-    hardware, mtu = hardware_address(found.address), found.mtu - TUNNEL_BYTES
-    kind = f"vxlan id {VXLAN_ID} local {found.address} dstport {VXLAN_PORT} nolearning"
+    hardware, mtu = hardware_address(local_node.address), local_node.mtu - TUNNEL_BYTES
+    kind = f"vxlan id {VXLAN_ID} local {local_node.address} dstport {VXLAN_PORT} nolearning"
     run_batch(
         "ip",
         [
             f"link add {TUNNEL} address {hardware} mtu {mtu} type {kind}",
-            f"address add {found.ranges[0].network_address}/32 dev {TUNNEL}",
+            f"address add {local_node.ranges[0].network_address}/32 dev {TUNNEL}",
             f"link set {TUNNEL} up",
         ],
     )

@@ -52,10 +52,10 @@ def connect() -> socket.socket:
 
 def subscribe(owner: object, groups: int, queue_bytes: int) -> socket.socket:
     """A socket for the kernel's announcements, which is closed with its owner."""
-    made = connect()
-    weakref.finalize(owner, made.close)
-    netlink.subscribe(made, groups, queue_bytes)
-    return made
+    subscription = connect()
+    weakref.finalize(owner, subscription.close)
+    netlink.subscribe(subscription, groups, queue_bytes)
+    return subscription
 
 
 def link_index(name: str) -> int:

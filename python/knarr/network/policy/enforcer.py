@@ -224,9 +224,9 @@ class Enforcer:
         self._resume_timer.set(state.dirty)
         self.policies.report_conflicts(state.problems)
         ports = port_elements(self._local.attachments(), state.isolated)
-        touched = await self._table.follow(state.desired)
-        if touched := touched + await asyncio.to_thread(self._guard_ports, ports):
-            log.info("network policies applied: %d elements changed", touched)
+        changed_count = await self._table.follow(state.desired)
+        if changed_count := changed_count + await asyncio.to_thread(self._guard_ports, ports):
+            log.info("network policies applied: %d elements changed", changed_count)
 
     def _lost_watches(self) -> set[str]:
         """Return the names of the lost watches. All count as lost if the namespace or local pod watch is."""
@@ -246,9 +246,9 @@ class Enforcer:
             yield pod._replace(labels=labels) if uid == meta["uid"] and not self.pods.informer.error else pod
 
     def _guard_ports(self, ports: Elements) -> int:
-        touched = self._ports.apply(ports)
+        changed_count = self._ports.apply(ports)
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
-        return touched
+        return changed_count
 
     def _remove_tables(self) -> None:
         self._table.ensure_removed()

@@ -41,7 +41,7 @@ class PeerSets:
         self._pods_in: dict[str, set[PodKey]] = {}
         self._sets: dict[PeerSelector | Port, _PeerSet] = {}
         self._sets_for: dict[str, set[_PeerSet]] = {}
-        """By the namespace of their members; "" for any."""
+        """The sets, by the namespace of their members. The key "" holds those that span namespaces."""
         self._sets_of: dict[PodKey, set[_PeerSet]] = {}
         self._used: dict[str, set[PeerSelector | Port]] = {}
         self._member_counts: Counter[str] = Counter()
@@ -102,13 +102,13 @@ class PeerSets:
         return len(found.members)
 
     def _create(self, source: PeerSelector | Port) -> _PeerSet:
-        made = self._sets[source] = _PeerSet(source, source.set_name)
-        self._sets_for.setdefault(_namespace_of(source), set()).add(made)
-        made.members = {key for key in self._candidates(source) if self._selects_pod(source, self._pods[key])}
-        for key in made.members:
-            self._sets_of.setdefault(key, set()).add(made)
-        self.changed |= made.members
-        return made
+        result = self._sets[source] = _PeerSet(source, source.set_name)
+        self._sets_for.setdefault(_namespace_of(source), set()).add(result)
+        result.members = {key for key in self._candidates(source) if self._selects_pod(source, self._pods[key])}
+        for key in result.members:
+            self._sets_of.setdefault(key, set()).add(result)
+        self.changed |= result.members
+        return result
 
     def _candidates(self, source: PeerSelector | Port) -> Iterator[PodKey]:
         for namespace in [own] if (own := _namespace_of(source)) else self._pods_in:
@@ -131,16 +131,16 @@ class PeerSets:
             del self._member_counts[user]
 
     def elements(self, key: PodKey) -> Elements:
-        made = Elements()
+        result = Elements()
         if pod := self._pods.get(key):
             address = {pod.address: ""}
             for each in self._sets_of.get(key, ()):
                 if isinstance(port := each.source, Port):
                     numbers = pod.ports[port.name, port.protocol]
-                    made.maps[each.name] = {f"{pod.address} . {port.protocol} . {number}": "" for number in numbers}
+                    result.maps[each.name] = {f"{pod.address} . {port.protocol} . {number}": "" for number in numbers}
                 else:
-                    made.maps[each.name] = address
-        return made
+                    result.maps[each.name] = address
+        return result
 
 
 def _namespace_of(source: PeerSelector | Port) -> str:

@@ -65,11 +65,11 @@ class PeerWatches:
                 self._running[scope] = _ScopeWatch(self._create(scope), now, now)
             self._running[scope].used = now
         # Keep old watches until the new ones have listed their pods, or peers could lose access.
-        settled = not self.unsynced_scopes()
+        all_listed = not self.unsynced_scopes()
         for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].keep_priority):
-            crowded = len(self._running) > 2 * SCOPES_MAX
+            over_limit = len(self._running) > 2 * SCOPES_MAX
             expired = now - self._running[scope].used >= UNUSED_SECONDS_MAX
-            if crowded or (settled and (expired or not wide.keys().isdisjoint(wider_scopes(scope)))):
+            if over_limit or (all_listed and (expired or not wide.keys().isdisjoint(wider_scopes(scope)))):
                 self._remove(scope)
         for running in self._running.values():
             if running.task is None:

@@ -38,7 +38,7 @@ from knarr.network.values import (
 )
 
 PodKey = tuple[str, ...]
-"""Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
+"""(namespace, name) for a local pod, (namespace, name, watch) for a peer, or ("", address) for a running sandbox."""
 INGRESS, EGRESS = "ingress", "egress"
 NAMED_PORT_KEY = "ip daddr . meta l4proto . th dport"
 ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
@@ -284,36 +284,35 @@ def _list_weight(matches: list[Match]) -> int:
 
 
 def peer_matches(rule: AllowRule, side: str) -> list[Match]:
-    if rule.peers is None:
-        return [()]
-    made: list[Match] = []
-    for peer in rule.peers:
+    def match(peer: PeerSelector | IpBlocks) -> Match:
         if isinstance(peer, PeerSelector):
-            made.append((f"ip {side} @{peer.set_name}",))
-        else:
-            made.append(() if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",))
-    return made
+            return (f"ip {side} @{peer.set_name}",)
+        return () if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",)
+
+    return [()] if rule.peers is None else [match(peer) for peer in rule.peers]
 
 
 def port_matches(rule: AllowRule) -> list[Match]:
     if rule.ports is None:
         return [()]
     ranges: dict[str, list[tuple[int, int]]] = defaultdict(list)
-    made: list[Match] = []
+    result: list[Match] = []
     for port in rule.ports:
         if port.name:
-            made.append((f"{NAMED_PORT_KEY} @{port.set_name}",))
+            result.append((f"{NAMED_PORT_KEY} @{port.set_name}",))
         elif port.first:
             ranges[port.protocol].append((port.first, port.last))
         else:
-            made.append((f"meta l4proto {port.protocol}",))
+            result.append((f"meta l4proto {port.protocol}",))
     has_list = any(isinstance(peer, IpBlocks) and "," in peer.ranges for peer in rule.peers or ())
     for protocol, given in ranges.items():
         parts = merge_ranges(given)
         size = LISTED_PORTS_MAX if has_list or len(parts) >= LISTED_PORTS_MIN else 1
         for at in range(0, len(parts), size):
-            made.append((f"meta l4proto {protocol} th dport {{ {format_set_elements(parts[at : at + size], int)} }}",))
-    return made
+            result.append(
+                (f"meta l4proto {protocol} th dport {{ {format_set_elements(parts[at : at + size], int)} }}",)
+            )
+    return result
 
 
 def format_set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
@@ -325,10 +324,10 @@ def format_set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4
 
 def merge_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """The same numbers in ranges that do not overlap, which nftables requires."""
-    made: list[tuple[int, int]] = []
+    result: list[tuple[int, int]] = []
     for first, last in sorted(ranges):
-        if made and first <= made[-1][1]:
-            made[-1] = (made[-1][0], max(last, made[-1][1]))
+        if result and first <= result[-1][1]:
+            result[-1] = (result[-1][0], max(last, result[-1][1]))
         else:
-            made.append((first, last))
-    return made
+            result.append((first, last))
+    return result

@@ -69,7 +69,7 @@ class State:
         self.dirty: set[str] = set()  # the namespaces whose chains are out of date
         self.scopes: set[Scope] = set()  # the watches that the chains need
         self.desired, self.pacer = DesiredState(), Pacer()
-        self._here: dict[str, set[PodKey]] = {}
+        self._local_pods: dict[str, set[PodKey]] = {}
         self._running: set[str] = set()
         self._last_peers: dict[PodKey, Pod] = {}
         self._lost_watches: set[str] = set()
@@ -91,7 +91,7 @@ class State:
     def put_policy(self, item: Object, warn: Warn = ignore) -> None:
         namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], parse_policy(item, warn)
         policies = self.policies.setdefault(namespace, {})
-        if policies.get(name) != policy and namespace in self._here:
+        if policies.get(name) != policy and namespace in self._local_pods:
             self.dirty.add(namespace)
         policies[name] = policy
 
@@ -100,7 +100,7 @@ class State:
         if self.policies.get(namespace, {}).pop(name, None):
             if not self.policies[namespace]:
                 del self.policies[namespace]
-            if namespace in self._here:
+            if namespace in self._local_pods:
                 self.dirty.add(namespace)
 
     def put_namespace(self, item: Object) -> None:
@@ -129,9 +129,8 @@ class State:
 
     def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
         """Add or update a pod of this node. Returns whether anything has changed."""
-        return self._set_pod(
-            (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node, warn)
-        )
+        meta = item["metadata"]
+        return self._set_pod((meta["namespace"], meta["name"]), parse_pod(item, self.node, warn))
 
     def put_peer(self, watch: str, item: Object) -> bool:
         """Like `put_pod`, for a pod from a peer watch. Warnings are left to the pod's own node."""
@@ -156,12 +155,12 @@ class State:
             del self.pods[key]
             self._mark_dirty(key, before, moved)
             if before.here:
-                discard(self._here, before.namespace, key)
+                discard(self._local_pods, before.namespace, key)
         if pod:
             self.pods[key] = pod
             self._mark_dirty(key, pod, moved)
             if pod.here:
-                self._here.setdefault(pod.namespace, set()).add(key)
+                self._local_pods.setdefault(pod.namespace, set()).add(key)
         return True
 
     def _mark_dirty(self, key: PodKey, pod: Pod, is_urgent: bool) -> None:
@@ -178,7 +177,7 @@ class State:
 
     def sync_all(self) -> DesiredState:
         """Process all changes at once; returns the elements for this node's pods."""
-        for _ in self.sync_round(urgent={*self._here, *self._applied}):
+        for _ in self.sync_round(urgent={*self._local_pods, *self._applied}):
             pass
         return self.desired
 
@@ -225,10 +224,11 @@ class State:
 
     def _sync_namespace(self, namespace: str) -> Iterator[None]:
         policies = dict(sorted(self.policies.get(namespace, {}).items(), key=lambda each: (each[1].created, each[0])))
-        pods = list(filter(None, map(self._effective_pod, sorted(self._here.get(namespace, ())))))
+        pods = list(filter(None, map(self._effective_pod, sorted(self._local_pods.get(namespace, ())))))
         groups = yield from _group_pods(pods, policies)
         applied = yield from self._admit_policies(namespace, policies, groups)
-        before, made = self._applied.get(namespace, _NamespaceState()), Elements({s.set_name: {} for s in applied.sets})
+        before = self._applied.get(namespace, _NamespaceState())
+        elements = Elements({s.set_name: {} for s in applied.sets})
         needed: set[tuple[str, AllowRule]] = set()
         common: dict[str, str] = {}
         for (direction, names), addresses in groups.items():
@@ -240,17 +240,17 @@ class State:
             if chain not in before.chains:
                 self.pacer.charge(namespace, RULE_CPU_SECONDS * sum(each.size for each in admitted))
             needed.update((direction, rule) for rule in chain.rules_)
-            made.chains.add(chain)
-            made.maps.setdefault(direction, {}).update(dict.fromkeys(addresses, f"jump {name}"))
-            made.maps.setdefault("itself", {}).update({f"{address} . {address}": "" for address in addresses})
+            elements.chains.add(chain)
+            elements.maps.setdefault(direction, {}).update(dict.fromkeys(addresses, f"jump {name}"))
+            elements.maps.setdefault("itself", {}).update({f"{address} . {address}": "" for address in addresses})
             yield
         applied.scopes = yield from self._required_scopes(needed, applied.sets)
-        applied.chains, applied.isolated = made.chains, set(made.maps.get(INGRESS, ()))
+        applied.chains, applied.isolated = elements.chains, set(elements.maps.get(INGRESS, ()))
         self.pacer.charge(namespace, WATCH_CPU_SECONDS * len(applied.scopes - before.scopes))
         if applied.sets != before.sets:
             self.pacer.charge(namespace, ELEMENT_CPU_SECONDS * applied.members)
         self._sets.keep_only(namespace, applied.sets)
-        self.desired.put((namespace,), made)
+        self.desired.put((namespace,), elements)
         self._applied.pop(namespace, None)
         if applied.rules < before.rules:
             self.dirty.update(other for other, each in self._applied.items() if each.waits_for_room)

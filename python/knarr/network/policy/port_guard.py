@@ -39,12 +39,12 @@ class PortGuardTable(Table):
 
 def port_elements(attachments: Iterable[Attachment], isolated: Container[str]) -> Elements:
     """Return the table's elements. isolated: the addresses of the pods that have an ingress policy."""
-    made = Elements()
+    elements = Elements()
     for each in attachments:
         port = f'"{each.link}"'
-        made.add("ports", port)
-        made.add("macs", f"{port} . {each.mac}")
-        made.add("addresses", f"{port} . {each.address}")
+        elements.add("ports", port)
+        elements.add("macs", f"{port} . {each.mac}")
+        elements.add("addresses", f"{port} . {each.address}")
         if each.address in isolated:
-            made.add("isolated", port)
-    return made
+            elements.add("isolated", port)
+    return elements

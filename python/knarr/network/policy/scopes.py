@@ -1,7 +1,7 @@
 """Which pods a node must watch to know the peers in the policies of its own pods.
 
-The API server selects them by namespace and labels. So the masters' cost is that of the pods that the policies name,
-on the nodes that apply them, and not nodes times pods. A scope may contain more pods than a policy names, because
+The API server selects them by namespace and labels. The masters therefore send each node only the peers of its own
+policies, not every pod in the cluster. A scope may contain more pods than a policy names, because
 `peer_sets.py` matches each pod again.
 """
 
@@ -19,8 +19,8 @@ NAMESPACES_MAX = 8
 """A selection in more namespaces than this is one watch of all namespaces."""
 SELECTOR_CHARACTERS_MAX = 1000
 SELECTOR_COMMAS_MAX = 16
-"""The server counts each comma and each 256 bytes as a further watch, and allows a client 10,000. With their fields,
-twice SCOPES_MAX watches stay below a third of that."""
+"""Limits a selector's cost. The server counts each comma and each 256 bytes as one more watch, and allows a client
+10,000. Even 2 * SCOPES_MAX watches with their field selectors use less than a third of that."""
 NAME = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
 PREFIX = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 FORMS = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}

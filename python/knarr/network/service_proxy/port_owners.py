@@ -21,7 +21,7 @@ from knarr.network.services import Key, Service
 Port = tuple[str, int]
 """Protocol and number."""
 ASSIGNED, CHOSEN = "assigned", "chosen"
-"""Ranks, which sort in this order: an allocator or a controller gave the port, or the Service's author chose it."""
+"""The ranks of claims. A port that an allocator or controller assigned wins over one that the author chose."""
 CLUSTER, PROGRAM = "the cluster", "a program of the host"
 
 

@@ -38,7 +38,7 @@ class LimitedService(NamedTuple):
     backends: Backends
     entries: int
     needed: int  # the entries of the whole Service
-    omitted: tuple[str, ...] = ()  # the kinds of parts that were cut
+    omitted: tuple[str, ...] = ()  # the kinds of parts that were dropped
 
 
 class _EntryCosts:
@@ -82,22 +82,22 @@ def trim_to_limit(service: Service, backends: Backends, entries_max: int) -> Lim
     # The first external address stays as long as any port does: it may be all that the clients use.
     addresses = max(room // (key_entries * max(len(service.ports), 1)) - inner_keys, 1)
     preferred = sorted(service.external_addresses, key=lambda address: address not in service.balancers)
-    cut = service.with_external(preferred[:addresses])
-    outer_keys = len(cut.external_addresses)
+    trimmed = service.with_external(preferred[:addresses])
+    outer_keys = len(trimmed.external_addresses)
     # what a port costs with one endpoint
-    port_entries = 1 + (inner_keys + outer_keys) * (1 + copies * bool(count)) + outer_keys + len(cut.guarded)
-    cut = replace(cut, ports=service.ports[: int(room / (port_entries + 1 / DNS_PORTS_PER_ENTRY))])
+    port_entries = 1 + (inner_keys + outer_keys) * (1 + copies * bool(count)) + outer_keys + len(trimmed.guarded)
+    trimmed = replace(trimmed, ports=service.ports[: int(room / (port_entries + 1 / DNS_PORTS_PER_ENTRY))])
     if not room:
-        cut = replace(cut.with_external(()), affinity_seconds=0)
-    costs = _EntryCosts(cut)
-    kept = _fit_endpoints(cut, backends, costs, entries_max - costs.base)
+        trimmed = replace(trimmed.with_external(()), affinity_seconds=0)
+    costs = _EntryCosts(trimmed)
+    kept = _fit_endpoints(trimmed, backends, costs, entries_max - costs.base)
     parts = (
-        ("external addresses", len(cut.external_addresses) < len(service.external_addresses)),
-        ("ports", len(cut.ports) < len(service.ports)),
+        ("external addresses", len(trimmed.external_addresses) < len(service.external_addresses)),
+        ("ports", len(trimmed.ports) < len(service.ports)),
         ("endpoints", _endpoint_count(kept) < count),
     )
     omitted = tuple(name for name, is_cut in parts if is_cut) or ("endpoints' ports",)
-    return LimitedService(cut, kept, costs.total(kept), needed, omitted)
+    return LimitedService(trimmed, kept, costs.total(kept), needed, omitted)
 
 
 def _endpoint_count(backends: Backends) -> int:
