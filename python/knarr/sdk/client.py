@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar, over
 
 from knarr._core import check
 from knarr.client import drain, workloads
+from knarr.client.containers.remote import Session, open_session
 from knarr.client.errors import ApiError, Expired, Forbidden, NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import PatchBody, PatchType
-from knarr.client.remote import Session, open_session
 from knarr.client.resources import PODS
 from knarr.client.watch import changes, states
 from knarr.client.wire import Wire

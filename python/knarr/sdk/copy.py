@@ -7,10 +7,10 @@ import posixpath
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path, PurePosixPath
 
-from knarr.client.copy import Container, download, is_directory, upload
+from knarr.client.containers.copy import Container, download, is_directory, upload
+from knarr.client.containers.remote import Session, open_session
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
-from knarr.client.remote import Session, open_session
 from knarr.client.wire import Blocking, finish
 from knarr.sdk.kinds import Target
 

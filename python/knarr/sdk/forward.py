@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from knarr.client.containers.forward import Forwarder, check_access, listen
 from knarr.client.errors import ConnectionFailed, InputError
-from knarr.client.forward import Forwarder, check_access, listen
 from knarr.client.http import HttpClient
 from knarr.sdk.kinds import Target
 

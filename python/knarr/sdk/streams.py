@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from knarr.client.remote import STDERR as STDERR
-from knarr.client.remote import STDIN as STDIN
-from knarr.client.remote import STDOUT as STDOUT
-from knarr.client.remote import CommandFailed as CommandFailed
-from knarr.client.remote import Session as Session
+from knarr.client.containers.remote import STDERR as STDERR
+from knarr.client.containers.remote import STDIN as STDIN
+from knarr.client.containers.remote import STDOUT as STDOUT
+from knarr.client.containers.remote import CommandFailed as CommandFailed
+from knarr.client.containers.remote import Session as Session
 from knarr.client.wire import lines
 
 T = TypeVar("T")

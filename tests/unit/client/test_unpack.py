@@ -8,7 +8,7 @@ from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from knarr.client.unpack import Skip, UnsafeArchiveError, unpack
+from knarr.client.containers.unpack import Skip, UnsafeArchiveError, unpack
 
 Entry = tuple[str, bytes, str]
 

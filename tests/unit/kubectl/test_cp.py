@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from knarr.client.copy import packed_name
+from knarr.client.containers.copy import packed_name
 from knarr.kubectl.commands.cp import FileSpec, parse_file_spec
 from knarr.kubectl.errors import CommandError
 

@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from knarr.client.copy import Container, download, is_directory, upload
-from knarr.client.remote import STDOUT, CommandFailed
-from knarr.client.remote import Session as Remote
+from knarr.client.containers.copy import Container, download, is_directory, upload
+from knarr.client.containers.remote import STDOUT, CommandFailed
+from knarr.client.containers.remote import Session as Remote
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line

@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 
+from knarr.client.containers.forward import Forwarder, check_access, listen
 from knarr.client.errors import ApiError
-from knarr.client.forward import Forwarder, check_access, listen
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line

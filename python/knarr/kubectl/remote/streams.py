@@ -18,9 +18,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, TextIO
 
+from knarr.client.containers.remote import STDERR, STDOUT, CommandFailed, open_session
+from knarr.client.containers.remote import Session as Remote
 from knarr.client.errors import ApiError
-from knarr.client.remote import STDERR, STDOUT, CommandFailed, open_session
-from knarr.client.remote import Session as Remote
 from knarr.client.wire import each, finish
 from knarr.client.workloads import container_named, default_container
 from knarr.kubectl.errors import CommandError, Exit, as_command_error

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final, cast
 
+from knarr.client.containers.remote import STDOUT, CommandFailed, Session
+from knarr.client.containers.unpack import Skip, unpack
 from knarr.client.errors import ApiError
-from knarr.client.remote import STDOUT, CommandFailed, Session
-from knarr.client.unpack import Skip, unpack
 from knarr.client.wire import finish
 
 _BLOCK_BYTES: Final = 32 << 10

@@ -1,0 +1,1 @@
+"""Connections to containers: exec and attach, copying files, and port forwarding."""
