@@ -63,7 +63,7 @@ pub struct Property<'a> {
     pub name: &'a str,
     pub decl: Arc<Decl>,
     /// Whether every object must contain the property: it is required and has no default.
-    pub always: bool,
+    pub always_present: bool,
 }
 
 /// JSON without a schema, such as the objects that policies see.
@@ -91,7 +91,7 @@ impl Decl {
     }
 
     pub fn int_or_string(length_max: Option<u64>) -> Self {
-        Self::new(Kind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n * 4), 1)
+        Self::new(Kind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n.saturating_mul(4)), 1)
     }
 
     /// Declares a string with a format. For an enum, `longest` is the length of its longest value.
@@ -102,7 +102,11 @@ impl Decl {
             "date" => Self::new(Kind::Date, 12, 12),
             "date-time" => Self::new(Kind::DateTime, 32, 21),
             // Convert the length limit to bytes, at up to four bytes per character.
-            _ => Self::new(Kind::Str, length_max.map(|n| n * 4).or(longest).unwrap_or(REQUEST_BYTES_MAX - 2), 2),
+            _ => Self::new(
+                Kind::Str,
+                length_max.map(|n| n.saturating_mul(4)).or(longest).unwrap_or(REQUEST_BYTES_MAX - 2),
+                2,
+            ),
         }
     }
 
@@ -120,7 +124,7 @@ impl Decl {
     pub fn object<'a>(properties: impl IntoIterator<Item = Property<'a>>) -> Self {
         let mut bytes_min = 2;
         let mut fields = Vec::new();
-        for Property { name, decl, always } in properties {
+        for Property { name, decl, always_present: always } in properties {
             if always && decl.has_known_type() {
                 bytes_min += name.len() as u64 + decl.bytes_min + 4;
             }
@@ -165,8 +169,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_largest_max_length_does_not_overflow() {
+        let length = Some(i64::MAX as u64);
+        assert_eq!(Decl::string("", length, None).size_max, u64::MAX);
+        assert_eq!(Decl::int_or_string(length).size_max, u64::MAX);
+    }
+
+    #[test]
     fn fields_are_found_by_their_escaped_name() {
-        let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always: true };
+        let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always_present: true };
         let list = Decl::list(Arc::new(Decl::unknown()), None, ListType::Atomic);
         let decl = Decl::object([
             property("replicas", Decl::int()),

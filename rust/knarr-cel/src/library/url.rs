@@ -131,15 +131,17 @@ impl Url {
     /// The query parameters by name. Malformed ones are skipped.
     pub fn query_pairs(&self) -> Vec<(String, Vec<String>)> {
         let mut pairs: Vec<(String, Vec<String>)> = Vec::new();
+        let mut indexes = std::collections::BTreeMap::new();
         let parts = self.query.as_deref().unwrap_or("").split('&');
         for part in parts.filter(|part| !part.is_empty() && !part.contains(';')) {
             let (key, value) = part.split_once('=').unwrap_or((part, ""));
             let read = |text: &str| unescape(&text.replace('+', " "), false);
             let (Ok(key), Ok(value)) = (read(key), read(value)) else { continue };
-            match pairs.iter_mut().find(|(name, _)| *name == key) {
-                Some((_, values)) => values.push(value),
-                None => pairs.push((key, vec![value])),
-            }
+            let index = *indexes.entry(key.clone()).or_insert_with(|| {
+                pairs.push((key, Vec::new()));
+                pairs.len() - 1
+            });
+            pairs[index].1.push(value);
         }
         pairs
     }
