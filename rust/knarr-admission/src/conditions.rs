@@ -67,7 +67,7 @@ impl Conditions {
         params: &Value,
         cluster: &dyn Cluster,
     ) -> Result<bool, String> {
-        let ask = |question: &knarr_cel::Access, verb: &str| authorize(request, cluster, question, verb);
+        let ask = |question: &knarr_cel::AccessAttributes, verb: &str| authorize(request, cluster, question, verb);
         let mut activation =
             Activation::new(&variables.inputs(&NULL, params, true), &self.no_variables, COST_BUDGET, &ask);
         let (mut errors, mut all) = (Vec::new(), true);

@@ -4,7 +4,7 @@
 
 use knarr_cel::activation::{Activation, CompiledExpression, Variables};
 use knarr_cel::admission::Environment;
-use knarr_cel::{Access, Type, Val};
+use knarr_cel::{AccessAttributes, Type, Val};
 use knarr_value::Value;
 
 use crate::attributes::{Attributes, Cluster, Kind};
@@ -139,7 +139,7 @@ impl Policy {
             Ok(false) => return Findings::default(),
             Ok(true) => {}
         }
-        let authorizer = |access: &Access, verb: &str| authorize(request, cluster, access, verb);
+        let authorizer = |access: &AccessAttributes, verb: &str| authorize(request, cluster, access, verb);
         let mut activation =
             Activation::new(&variables.inputs(namespace, params, true), &self.variables, COST_BUDGET, &authorizer);
         let mut results = Vec::with_capacity(self.validations.len());

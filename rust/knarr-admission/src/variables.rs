@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use knarr_base::User;
 use knarr_cel::activation::Inputs;
-use knarr_cel::{Access as CelAccess, Decision};
+use knarr_cel::{AccessAttributes, Decision};
 use knarr_value::selector::FieldSelector;
 use knarr_value::{Map, Str, Value, value};
 
@@ -34,7 +34,7 @@ pub struct RequestVariables<'a> {
     old: Cow<'a, Value>,
     request: Value,
     /// The attributes of `authorizer.requestResource`.
-    resource: CelAccess,
+    resource: AccessAttributes,
 }
 
 impl<'a> RequestVariables<'a> {
@@ -50,13 +50,13 @@ impl<'a> RequestVariables<'a> {
             object: convert(request.object),
             old: convert(request.old),
             request: request_value(request, &wanted.kind, resource),
-            resource: CelAccess {
+            resource: AccessAttributes {
                 group: request.resource.group.to_string(),
                 resource: request.resource.plural.to_string(),
                 subresource: request.subresource.to_owned(),
                 namespace: request.namespace.to_owned(),
                 name: request.name.to_owned(),
-                ..CelAccess::default()
+                ..AccessAttributes::default()
             },
         }
     }
@@ -119,7 +119,7 @@ pub fn namespace_object(stored: &Value) -> Value {
 }
 
 /// Runs an authorization check for an expression.
-pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, check: &CelAccess, verb: &str) -> Decision {
+pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, check: &AccessAttributes, verb: &str) -> Decision {
     let account = check.account.as_ref().map(|(namespace, name)| User {
         name: format!("system:serviceaccount:{namespace}:{name}"),
         groups: vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")],

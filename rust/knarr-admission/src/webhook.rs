@@ -18,7 +18,7 @@ use crate::variables::request_fields;
 /// The address of a webhook and the CAs that verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    pub place: Endpoint,
+    pub endpoint: Endpoint,
     /// CAs in PEM; empty for those of the system.
     pub ca: Vec<u8>,
 }
@@ -42,7 +42,7 @@ impl Target {
                 path: service.str_at(&["path"]).to_owned(),
             },
         };
-        Self { place, ca }
+        Self { endpoint: place, ca }
     }
 }
 
@@ -54,10 +54,10 @@ pub struct Webhook {
     pub target: Arc<Target>,
     pub timeout: Duration,
     /// `failurePolicy: Ignore`: the request proceeds if the call fails.
-    pub optional: bool,
+    pub fails_open: bool,
     /// `reinvocationPolicy: IfNeeded`.
-    pub reinvoked: bool,
-    dry_run: bool,
+    pub reinvoke_if_needed: bool,
+    supports_dry_run: bool,
     matching: Matcher,
     conditions: Conditions,
     /// The first supported entry of `admissionReviewVersions`.
@@ -103,9 +103,9 @@ impl Webhook {
             configuration: String::new(),
             target: Arc::new(Target::new(of.get("clientConfig").unwrap_or(&Value::Null))),
             timeout: Duration::from_secs(of.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or(10).max(1) as u64),
-            optional: of.str_at(&["failurePolicy"]) == "Ignore",
-            reinvoked: of.str_at(&["reinvocationPolicy"]) == "IfNeeded",
-            dry_run: matches!(of.str_at(&["sideEffects"]), "None" | "NoneOnDryRun"),
+            fails_open: of.str_at(&["failurePolicy"]) == "Ignore",
+            reinvoke_if_needed: of.str_at(&["reinvocationPolicy"]) == "IfNeeded",
+            supports_dry_run: matches!(of.str_at(&["sideEffects"]), "None" | "NoneOnDryRun"),
             matching: Matcher::from_webhook(of),
             conditions: Conditions::compile(of.get("matchConditions").unwrap_or(&Value::Null)),
             version: known.unwrap_or("v1"),
@@ -133,10 +133,10 @@ impl Webhook {
         })?;
         let Some(found) = found else { return Ok(None) };
         let matches = match self.conditions.matches(request, &found, cluster) {
-            Err(_) if self.optional => false,
+            Err(_) if self.fails_open => false,
             matches => matches.map_err(Rejection::Forbidden)?,
         };
-        if matches && request.dry_run && !self.dry_run {
+        if matches && request.dry_run && !self.supports_dry_run {
             let why = format!("admission webhook {} does not support dry run", quote(&self.name));
             return Err(Rejection::BadRequest(why));
         }

@@ -21,9 +21,9 @@ pub fn hit(name: &'static str) {
 /// Counts marks during its lifetime. The counters are global, so two concurrent tests see each other's hits. A test
 /// should therefore assert "at least once", for a mark that only it uses.
 #[derive(Debug)]
-pub struct Watch(());
+pub struct MarkCounter(());
 
-impl Watch {
+impl MarkCounter {
     /// Starts counting marks.
     #[must_use]
     pub fn new() -> Self {
@@ -38,13 +38,13 @@ impl Watch {
     }
 }
 
-impl Default for Watch {
+impl Default for MarkCounter {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Drop for Watch {
+impl Drop for MarkCounter {
     fn drop(&mut self) {
         WATCHES.fetch_sub(1, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn counts_only_while_watched() {
         hit("base.marks.test");
-        let watch = Watch::new();
+        let watch = MarkCounter::new();
         assert_eq!(watch.count("base.marks.test"), 0);
         hit("base.marks.test");
         assert_eq!(watch.count("base.marks.test"), 1);

@@ -24,7 +24,7 @@ fn nanoseconds(times: u32, mut run: impl FnMut()) -> f64 {
 }
 
 fn main() {
-    let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always: true };
+    let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always_present: true };
     let text = || Decl::string("", Some(63), None);
     let port = Decl::object([property("name", text()), property("port", Decl::int())]);
     let root = Arc::new(Decl::object([

@@ -4,7 +4,7 @@
 //! Source: apiserver `pkg/admission/plugin/cel/activation.go` and `composition.go`.
 
 use crate::admission::Environment;
-use crate::library::authz_values::{Access, AuthzValue, Decision};
+use crate::library::authz_values::{AccessAttributes, AuthzValue, Decision};
 use crate::runtime::host::Host;
 use crate::runtime::val::{EvalError, LibraryValue, Result, Val};
 use crate::{Error, Expression, Outcome, Type};
@@ -61,7 +61,7 @@ pub struct Inputs<'a> {
     pub namespace_object: &'a Value,
     pub params: &'a Value,
     /// The attributes of `authorizer.requestResource`; None if there is no authorizer.
-    pub resource: Option<Access>,
+    pub resource: Option<AccessAttributes>,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ pub struct Activation<'a, 'q> {
     variables_cost: Cell<u64>,
     depth: Cell<usize>,
     budget: u64,
-    authorize: &'q dyn Fn(&Access, &str) -> Decision,
+    authorize: &'q dyn Fn(&AccessAttributes, &str) -> Decision,
 }
 
 impl<'a, 'q> Activation<'a, 'q> {
@@ -93,11 +93,13 @@ impl<'a, 'q> Activation<'a, 'q> {
         given: &Inputs<'a>,
         variables: &'a Variables,
         budget: u64,
-        authorize: &'q dyn Fn(&Access, &str) -> Decision,
+        authorize: &'q dyn Fn(&AccessAttributes, &str) -> Decision,
     ) -> Self {
         let authz_value = |authz_value| Val::library(LibraryValue::Authz(authz_value));
         let (authorizer, resource) = match &given.resource {
-            Some(resource) => (AuthzValue::Authorizer(Access::default()), AuthzValue::Resource(resource.clone())),
+            Some(resource) => {
+                (AuthzValue::Authorizer(AccessAttributes::default()), AuthzValue::Resource(resource.clone()))
+            }
             None => (AuthzValue::Missing("authorizer"), AuthzValue::Missing("authorizer.requestResource")),
         };
         // The values must be in the order of `admission::VARIABLES`.
@@ -198,7 +200,7 @@ impl<'a> Host<'a> for Activation<'a, '_> {
         }
     }
 
-    fn authorize(&self, access: &Access, verb: &str) -> Decision {
+    fn authorize(&self, access: &AccessAttributes, verb: &str) -> Decision {
         (self.authorize)(access, verb)
     }
 }
@@ -216,14 +218,14 @@ mod tests {
 
     #[test]
     fn the_authorizer_decides_on_the_attributes_that_an_expression_names() {
-        let authorize = |access: &Access, verb: &str| {
+        let authorize = |access: &AccessAttributes, verb: &str| {
             let attributes = [&access.group, &access.resource, &access.subresource, &access.namespace, &access.name];
             let allowed = verb == "update"
                 && access.account == Some(("ci".into(), "robot".into()))
                 && attributes == ["apps", "deployments", "scale", "shop", "web"];
             Decision { allowed, ..Decision::default() }
         };
-        let inputs = Inputs { resource: Some(Access::default()), ..given(&NULL) };
+        let inputs = Inputs { resource: Some(AccessAttributes::default()), ..given(&NULL) };
         let variables = Variables::default();
         let robot = "authorizer.serviceAccount('ci', 'robot')";
         let scale = "group('apps').resource('deployments').subresource('scale').namespace('shop').name('web')";
@@ -242,7 +244,7 @@ mod tests {
         let mut variables = Variables::default();
         variables.add("sum", "object.numbers.map(n, n + 1).size()", &mut environment);
         let object = value!({"numbers": [1, 2, 3]});
-        let refuse = |_: &Access, _: &str| Decision::default();
+        let refuse = |_: &AccessAttributes, _: &str| Decision::default();
         let activation = Activation::new(&given(&object), &variables, 1000, &refuse);
         let twice = environment.compile("variables.sum + variables.sum == 6", &[Type::Bool]).expect("it is right");
         let (first, composed) = activation.evaluate(&twice);
@@ -259,7 +261,7 @@ mod tests {
         for n in 1..2000 {
             variables.add(&format!("v{n}"), &nested(&format!("variables.v{}", n - 1)), &mut environment);
         }
-        let refuse = |_: &Access, _: &str| Decision::default();
+        let refuse = |_: &AccessAttributes, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, u64::MAX, &refuse);
         let compiled = CompiledExpression::new("variables.v1999 == 1", &environment, &[]);
         assert!(matches!(activation.evaluate_and_charge(&compiled), Ok(Ok(Val::Bool(true)))));
@@ -270,7 +272,7 @@ mod tests {
         let mut environment = Environment::new(false).with_variables();
         let mut variables = Variables::default();
         variables.add("a", "dyn(variables).a", &mut environment);
-        let refuse = |_: &Access, _: &str| Decision::default();
+        let refuse = |_: &AccessAttributes, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, 1000, &refuse);
         let compiled = CompiledExpression::new("variables.a", &environment, &[]);
         let why = activation.evaluate_and_charge(&compiled).expect("it is cheap").expect_err("it has no value");
@@ -281,7 +283,7 @@ mod tests {
     fn the_budget_is_for_all_expressions() {
         let environment = Environment::new(false);
         let (object, variables) = (value!({"a": 1}), Variables::default());
-        let refuse = |_: &Access, _: &str| Decision::default();
+        let refuse = |_: &AccessAttributes, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&object), &variables, 5, &refuse);
         let compiled = CompiledExpression::new("object.a == 1", &environment, &[Type::Bool]);
         assert!(activation.evaluate_and_charge(&compiled).is_ok());

@@ -25,7 +25,7 @@ use knarr_value::Str;
 
 pub use compiler::types::{Struct, Type};
 use compiler::{check, estimate, lint, plan};
-pub use library::authz_values::{Access, Decision};
+pub use library::authz_values::{AccessAttributes, Decision};
 pub use library::url;
 use runtime::host::Host;
 pub use runtime::val::{EvalError, Result, Val};

@@ -5,13 +5,13 @@
 
 use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;
-use knarr_cel::{Access, Decision};
+use knarr_cel::{AccessAttributes, Decision};
 use knarr_value::{Value, value};
 
 use crate::support::{compare, list, read, show};
 
-fn authorize(access: &Access, verb: &str) -> Decision {
-    let Access { account, path, group, resource, subresource, namespace, name, .. } = access;
+fn authorize(access: &AccessAttributes, verb: &str) -> Decision {
+    let AccessAttributes { account, path, group, resource, subresource, namespace, name, .. } = access;
     let user = match account {
         Some((namespace, name)) => format!("system:serviceaccount:{namespace}:{name}"),
         None => "anna".to_owned(),
@@ -29,12 +29,12 @@ fn answers_are_those_of_kubernetes() {
         variables.add(variable.str_at(&["name"]), variable.str_at(&["expression"]), &mut environment);
     }
     let of = |name: &str| data.get(name).expect("the data has a value");
-    let resource = Access {
+    let resource = AccessAttributes {
         group: "example.com".to_owned(),
         resource: "things".to_owned(),
         namespace: "a".to_owned(),
         name: "web".to_owned(),
-        ..Access::default()
+        ..AccessAttributes::default()
     };
     let given = Inputs {
         object: of("object"),

@@ -5,7 +5,7 @@
 use knarr_cel::activation::{Activation, CompiledExpression, Inputs, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::schema::{Decl, ListType, Property};
-use knarr_cel::{Access, Decision, EvalError, Expression, Val, Variable};
+use knarr_cel::{AccessAttributes, Decision, EvalError, Expression, Val, Variable};
 use knarr_value::{Value, value};
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 static NULL: Value = Value::Null;
 
 fn root() -> Arc<Decl> {
-    let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always: true };
+    let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always_present: true };
     let names = Decl::list(Arc::new(Decl::string("", None, None)), None, ListType::Set);
     let numbers = Decl::list(Arc::new(Decl::int()), None, ListType::Atomic);
     Arc::new(Decl::object([
@@ -126,7 +126,7 @@ proptest! {
         let mut variables = Variables::default();
         variables.add("a", &source.replace("variables.a", "dyn(variables).a"), &mut environment);
         let compiled = CompiledExpression::new(&source, &environment, &[]);
-        let (object, refuse) = (object(), |_: &Access, _: &str| Decision::default());
+        let (object, refuse) = (object(), |_: &AccessAttributes, _: &str| Decision::default());
         let given = Inputs {
             object: &object,
             old_object: &NULL,

@@ -55,7 +55,7 @@ fn decl(schema: &Value, root: bool) -> Decl {
             Decl::object(properties.iter().map(|(name, schema)| Property {
                 name,
                 decl: Arc::new(decl(schema, false)),
-                always: required.contains(&Value::from(name)),
+                always_present: required.contains(&Value::from(name)),
             }))
         }
         _ => Decl::unknown(),

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::config::{Config, Server};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
-use crate::pool::{Lease, Pool, StreamSlot};
+use crate::pool::{Pool, PooledConnection, StreamSlot};
 use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
 
@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Sends new requests to the first server again, if that responds to `check` with success. Returns whether it did.
-    pub async fn return_to_first(&self, check: &Call) -> bool {
+    pub async fn try_failback(&self, check: &Call) -> bool {
         let first = self.with_servers(self.inner.pool.servers[..1].to_vec());
         let works = first.request(check).await.is_ok_and(|answer| answer.code < 300);
         if works {
@@ -209,7 +209,7 @@ impl Client {
     }
 
     /// Opens a WebSocket to `path` with one of `protocols`, on a separate connection.
-    pub fn socket<'a>(&'a self, path: &'a str, protocols: &'a str) -> BoxFuture<'a, Result<Socket, Error>> {
+    pub fn open_websocket<'a>(&'a self, path: &'a str, protocols: &'a str) -> BoxFuture<'a, Result<Socket, Error>> {
         Box::pin(async move {
             let (header, _) = self.inner.credentials.header().await?;
             let pool = &self.inner.pool;
@@ -248,13 +248,13 @@ impl Client {
             let record = |server: usize, status| {
                 metrics::record(&call.method, &inner.pool.servers[server], status, began.elapsed());
             };
-            let lease = inner.pool.lease().await.inspect_err(|_| record(0, None))?;
+            let lease = inner.pool.acquire().await.inspect_err(|_| record(0, None))?;
             let (sent, guard, server) = match lease {
-                Lease::Http2 { mut sender, slot, server } => {
+                PooledConnection::Http2 { mut sender, slot, server } => {
                     let request = self.build_request(call, &inner.pool.servers[server], header, true)?;
                     (sender.send_request(request).await, ConnectionGuard::Http2(slot), server)
                 }
-                Lease::Http1 { mut sender, server } => {
+                PooledConnection::Http1 { mut sender, server } => {
                     let request = self.build_request(call, &inner.pool.servers[server], header, false)?;
                     (sender.send_request(request).await, ConnectionGuard::Http1(sender, server), server)
                 }

@@ -111,14 +111,14 @@ struct State {
     listed: bool,
     backoff: Duration,
     /// How many watches in a row ended immediately.
-    short: u32,
+    short_watches: u32,
 }
 
 impl Client {
     /// Keeps `feed` up to date with lists and watches, until the future is dropped.
     pub fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short: 0 };
+            let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short_watches: 0 };
             let mut opened = self.watch_opened_connections();
             loop {
                 opened.mark_unchanged();
@@ -212,11 +212,11 @@ impl Client {
         };
         if began.elapsed() > WORKING_WATCH_MIN {
             state.backoff = BACKOFF_RECONNECT;
-            state.short = 0;
+            state.short_watches = 0;
         }
         if ended.is_ok() && began.elapsed() < Duration::from_secs(1) {
-            state.short += 1;
-            if state.short > SHORT_WATCHES_MAX {
+            state.short_watches += 1;
+            if state.short_watches > SHORT_WATCHES_MAX {
                 back_off(state, None).await;
             }
         }

@@ -75,7 +75,7 @@ impl Client {
             Ok(answer) if answer.code >= 400 && is_tolerated(step, &answer) => StepResult::Nothing,
             Ok(answer) if answer.code >= 400 => StepResult::Refused(answer),
             Ok(answer) => {
-                let written = parse_written(&answer.body);
+                let written = parse_write_response(&answer.body);
                 match (&step.absent, &written) {
                     (Some(wanted), StepResult::Written { uid, .. }) if uid == wanted => {
                         StepResult::Refused(still_exists_conflict(step))
@@ -107,7 +107,7 @@ fn still_exists_conflict(step: &Step) -> Answer {
 }
 
 /// Parses an object's metadata and skips the rest.
-fn parse_written(body: &[u8]) -> StepResult {
+fn parse_write_response(body: &[u8]) -> StepResult {
     let (mut name, mut uid, mut revision) = (Box::from(""), Box::from(""), 0);
     let outcome = Cursor::new(body).for_each_member(|key, at| {
         if key != b"metadata" || at.peek() != b'{' {
@@ -137,9 +137,9 @@ mod tests {
     #[test]
     fn only_the_metadata_of_an_answer_is_read() {
         let body = br#"{"kind":"Pod","metadata":{"name":"a","labels":{"uid":"x"},"uid":"u","resourceVersion":"7"},"spec":{"name":"no"}}"#;
-        assert_eq!(parse_written(body), StepResult::Written { name: "a".into(), uid: "u".into(), revision: 7 });
+        assert_eq!(parse_write_response(body), StepResult::Written { name: "a".into(), uid: "u".into(), revision: 7 });
         let status = br#"{"kind":"Status","metadata":{},"status":"Success"}"#;
-        assert_eq!(parse_written(status), StepResult::Written { name: "".into(), uid: "".into(), revision: 0 });
-        assert!(matches!(parse_written(b"<html>"), StepResult::Failed(_)));
+        assert_eq!(parse_write_response(status), StepResult::Written { name: "".into(), uid: "".into(), revision: 0 });
+        assert!(matches!(parse_write_response(b"<html>"), StepResult::Failed(_)));
     }
 }

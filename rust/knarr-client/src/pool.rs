@@ -46,7 +46,7 @@ impl Drop for StreamSlot {
 }
 
 /// A connection that is borrowed for one request, with the index of its server.
-pub enum Lease {
+pub enum PooledConnection {
     Http1 { sender: http1::SendRequest<Body>, server: usize },
     Http2 { sender: http2::SendRequest<Body>, slot: StreamSlot, server: usize },
 }
@@ -66,15 +66,15 @@ impl Pool {
     }
 
     /// A connection with room for one more request. Errors: no server accepts one; nothing was sent.
-    pub async fn lease(&self) -> Result<Lease, Error> {
-        if let Some(lease) = self.lease_existing() {
+    pub async fn acquire(&self) -> Result<PooledConnection, Error> {
+        if let Some(lease) = self.acquire_existing() {
             return Ok(lease);
         }
         if self.is_http1.load(Ordering::Relaxed) {
             return self.open().await;
         }
         let _guard = self.opening.lock().await;
-        match self.lease_existing() {
+        match self.acquire_existing() {
             Some(lease) => Ok(lease),
             None => self.open().await,
         }
@@ -112,25 +112,29 @@ impl Pool {
         self.clear_connections();
     }
 
-    fn lease_existing(&self) -> Option<Lease> {
+    fn acquire_existing(&self) -> Option<PooledConnection> {
         let mut shared = self.shared.lock();
         shared.retain(|each| !each.sender.is_closed());
         let free = shared.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
         if let Some(SharedConnection { sender, active, server }) = free {
             active.fetch_add(1, Ordering::Relaxed);
-            return Some(Lease::Http2 { sender: sender.clone(), slot: StreamSlot(active.clone()), server: *server });
+            return Some(PooledConnection::Http2 {
+                sender: sender.clone(),
+                slot: StreamSlot(active.clone()),
+                server: *server,
+            });
         }
         drop(shared);
         let mut idle = self.idle.lock();
         while let Some((sender, server)) = idle.pop() {
             if sender.is_ready() {
-                return Some(Lease::Http1 { sender, server });
+                return Some(PooledConnection::Http1 { sender, server });
             }
         }
         None
     }
 
-    async fn open(&self) -> Result<Lease, Error> {
+    async fn open(&self) -> Result<PooledConnection, Error> {
         let mut failure = Error::Config("no server is named".to_owned());
         for _ in 0..self.servers.len() {
             let server = self.current.load(Ordering::Relaxed);
@@ -141,7 +145,7 @@ impl Pool {
             match sender {
                 Ok(Sender::Http1(sender)) => {
                     self.is_http1.store(true, Ordering::Relaxed);
-                    return Ok(Lease::Http1 { sender, server });
+                    return Ok(PooledConnection::Http1 { sender, server });
                 }
                 Ok(Sender::Http2(sender)) => {
                     let active = Arc::new(AtomicUsize::new(1));
@@ -150,7 +154,7 @@ impl Pool {
                         active: active.clone(),
                         server,
                     });
-                    return Ok(Lease::Http2 { sender, slot: StreamSlot(active), server });
+                    return Ok(PooledConnection::Http2 { sender, slot: StreamSlot(active), server });
                 }
                 Err(error) => {
                     failure = error;

@@ -42,7 +42,7 @@ impl ClientCertificate {
         let chain: Vec<CertificateDer<'static>> =
             CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>().map_err(|e| wrong(e.to_string()))?;
         let Some(leaf) = chain.first() else { return Err(wrong("the PEM text contains none".to_owned())) };
-        refuse_expired(leaf)?;
+        check_validity_period(leaf)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong(format!("its key: {error}")))?;
         let certified = certified_key(chain, key).map_err(|error| wrong(error.to_string()))?;
         self.0.store(Some(Arc::new(certified)));
@@ -51,7 +51,7 @@ impl ClientCertificate {
 }
 
 /// Rejects a certificate outside its validity period with a clear message. A server would only say "unauthorized".
-fn refuse_expired(leaf: &CertificateDer<'_>) -> Result<(), Error> {
+fn check_validity_period(leaf: &CertificateDer<'_>) -> Result<(), Error> {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else { return Ok(()) };
     let validity = parsed.validity();
     if validity.is_valid() || validity.time_to_expiration().is_some() {

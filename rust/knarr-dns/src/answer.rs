@@ -42,11 +42,11 @@ pub enum Answer {
 /// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` should differ
 /// between queries: it rotates the addresses, to spread the clients that use only the first.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> Answer {
-    let Ok(request) = Message::from_vec(query) else { return format_error(query) };
+    let Ok(request) = Message::from_vec(query) else { return reject_malformed_query(query) };
     if request.metadata.message_type != MessageType::Query {
         return Answer::Drop;
     }
-    let mut reply = response_to(&request);
+    let mut reply = empty_response(&request);
     if request.metadata.op_code != OpCode::Query {
         return finish_response(reply, ResponseCode::NotImp, &request, transport);
     }
@@ -80,7 +80,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
             further.metadata.recursion_desired = true;
             further.add_query(Query::query(target, kind));
             if request.edns.is_some() {
-                further.set_edns(own_edns());
+                further.set_edns(server_edns());
             }
             let bytes_max = response_bytes_max(&request, transport);
             further.to_vec().map_or(Answer::Reply(reply.clone()), |question| Answer::Chase {
@@ -124,14 +124,14 @@ pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transpo
 /// without it, and wait for their timeout.
 pub fn server_failure(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
-    match finish_response(response_to(&request), ResponseCode::ServFail, &request, transport) {
+    match finish_response(empty_response(&request), ResponseCode::ServFail, &request, transport) {
         Answer::Reply(reply) => Some(reply),
         _ => None,
     }
 }
 
 /// A response with the request's id, flags and question.
-fn response_to(request: &Message) -> Message {
+fn empty_response(request: &Message) -> Message {
     let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
     reply.metadata.recursion_desired = request.metadata.recursion_desired;
     reply.metadata.recursion_available = true;
@@ -146,12 +146,12 @@ fn finish_response(mut reply: Message, code: ResponseCode, request: &Message, tr
         if theirs.version() > 0 {
             reply.metadata.response_code = ResponseCode::BADVERS;
         }
-        reply.set_edns(own_edns());
+        reply.set_edns(server_edns());
     }
     encode(reply, response_bytes_max(request, transport)).map_or(Answer::Drop, Answer::Reply)
 }
 
-fn own_edns() -> Edns {
+fn server_edns() -> Edns {
     let mut edns = Edns::new();
     edns.set_max_payload(UDP_BYTES_MAX);
     edns.set_version(0);
@@ -198,7 +198,7 @@ fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
 }
 
 /// Responds with FORMERR if the query has a valid header, and drops the query otherwise.
-fn format_error(query: &[u8]) -> Answer {
+fn reject_malformed_query(query: &[u8]) -> Answer {
     let [a, b, flags, ..] = query else { return Answer::Drop };
     if query.len() < 12 || flags & 0x80 != 0 {
         return Answer::Drop;

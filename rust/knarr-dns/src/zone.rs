@@ -68,7 +68,7 @@ impl Zone<'_> {
 
     /// The names of an address, if `name` is a reverse name and the cluster has that address.
     pub fn reverse_lookup(&self, name: &Name, kind: RecordType) -> Option<Records> {
-        let names = self.index.names_of(with_labels(name, reverse_address)?, self.records_max);
+        let names = self.index.names_of(with_labels(name, parse_reverse_name)?, self.records_max);
         let data = names
             .iter()
             .filter_map(|each| self.qualified_name(&format!("{each}.svc")))
@@ -102,14 +102,14 @@ impl Zone<'_> {
 
     fn look_up(&self, name: &Name, kind: RecordType) -> Option<Records> {
         with_labels(name, |labels| match self.strip_domain(labels)? {
-            [] if kind == RecordType::NS => self.name_server(name),
+            [] if kind == RecordType::NS => self.name_server_records(name),
             [] => Some(records_of_type(name, kind, self.start_of_authority().map(|soa| soa.data))),
             ["svc" | "pod"] => Some(Records::default()),
             ["dns-version"] => Some(records_of_type(name, kind, [RData::TXT(TXT::new(vec![SPECIFICATION.into()]))])),
             ["ns", "dns"] => Some(records_of_type(name, kind, self.server_addresses())),
             [namespace, "svc" | "pod"] => self.index.has_namespace(namespace).then(Records::default),
             [dashed, namespace, "pod"] if self.index.has_namespace(namespace) => {
-                Some(records_of_type(name, kind, [RData::from(dashed_address(dashed)?)]))
+                Some(records_of_type(name, kind, [RData::from(parse_dashed_address(dashed)?)]))
             }
             [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
                 Service::External { name: target } if rest.is_empty() => alias_records(name, kind, target),
@@ -123,7 +123,7 @@ impl Zone<'_> {
         self.index.get(SERVER.0, SERVER.1).into_iter().flat_map(Service::addresses).copied().map(RData::from)
     }
 
-    fn name_server(&self, name: &Name) -> Option<Records> {
+    fn name_server_records(&self, name: &Name) -> Option<Records> {
         let server = self.qualified_name(&format!("{}.{}.svc", SERVER.1, SERVER.0))?;
         let additional = self.server_addresses().map(|data| Record::from_rdata(server.clone(), TTL, data)).collect();
         Some(Records { additional, ..records_of_type(name, RecordType::NS, [RData::NS(NS(server))]) })
@@ -186,7 +186,7 @@ impl Zone<'_> {
                 addresses.iter().map(|address| (None, *address, &ports[..])).collect()
             }
             _ => {
-                let dashed = label.and_then(dashed_address);
+                let dashed = label.and_then(parse_dashed_address);
                 let is_named = |each: &&Endpoint| {
                     label.is_none_or(|label| {
                         each.hostname == label || (dashed == Some(each.address) && each.label() == label)
@@ -258,7 +258,7 @@ fn with_labels<T>(name: &Name, with: impl FnOnce(&[&str]) -> T) -> T {
 }
 
 /// Parses a label such as `10-244-0-7` or `fd00--7` as an IP address.
-fn dashed_address(label: &str) -> Option<IpAddr> {
+fn parse_dashed_address(label: &str) -> Option<IpAddr> {
     if label.bytes().filter(|b| *b == b'-').count() == 3
         && let Ok(v4) = label.replace('-', ".").parse::<Ipv4Addr>()
     {
@@ -268,7 +268,7 @@ fn dashed_address(label: &str) -> Option<IpAddr> {
 }
 
 /// The address in a reverse look-up (below in-addr.arpa or ip6.arpa).
-fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
+fn parse_reverse_name(labels: &[&str]) -> Option<IpAddr> {
     match labels {
         [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
         [nibbles @ .., "ip6", "arpa"] if nibbles.len() == 32 => {

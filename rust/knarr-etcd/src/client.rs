@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub struct FailoverClient {
     members: Vec<(String, Channel)>,
     /// The index of the member in use.
-    at: AtomicUsize,
+    current: AtomicUsize,
 }
 
 /// Why a call failed.
@@ -122,7 +122,7 @@ pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
 
 impl FailoverClient {
     pub fn new(members: Vec<(String, Channel)>) -> Self {
-        Self { members, at: AtomicUsize::new(0) }
+        Self { members, current: AtomicUsize::new(0) }
     }
 
     /// All members, with their addresses.
@@ -132,14 +132,14 @@ impl FailoverClient {
 
     /// The index and channel of the member in use.
     pub fn current_member(&self) -> (usize, Channel) {
-        let at = self.at.load(Ordering::Relaxed) % self.members.len();
+        let at = self.current.load(Ordering::Relaxed) % self.members.len();
         (at, self.members[at].1.clone())
     }
 
     /// Switches to the next member, if member `failed` is still in use.
     pub fn fail_over(&self, failed: usize) {
         let next = (failed + 1) % self.members.len();
-        let _ = self.at.compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.current.compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
         tracing::debug!(address = self.members[failed].0, "call to etcd failed");
     }
 

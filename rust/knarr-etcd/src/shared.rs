@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub revision_requests: AtomicU64,
     pub history_bytes_max: AtomicUsize,
     /// Until when reads need not ask etcd, in nanoseconds of the clock.
-    reads_until: AtomicU64,
+    read_lease_deadline: AtomicU64,
     open: AtomicBool,
     /// Whether the watch has finished replaying old history. Changes are logged only after that.
     pub caught_up: AtomicBool,
@@ -91,7 +91,7 @@ impl Shared {
             standing: watch::Sender::new(group.standing(&options.name)),
             group: Mutex::new(group),
             group_changed: Notify::new(),
-            reads_until: AtomicU64::new(0),
+            read_lease_deadline: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             revision_requests: AtomicU64::new(0),
             history_bytes_max: AtomicUsize::new(options.history_bytes_max),
@@ -149,7 +149,7 @@ impl Shared {
     pub fn publish_status(&self) {
         let standing = {
             let group = self.group.lock();
-            self.reads_until.store(group.read_lease_deadline(&self.options.name).0, Ordering::SeqCst);
+            self.read_lease_deadline.store(group.read_lease_deadline(&self.options.name).0, Ordering::SeqCst);
             group.standing(&self.options.name)
         };
         self.standing.send_if_modified(|published| std::mem::replace(published, standing) != standing);
@@ -157,7 +157,7 @@ impl Shared {
 
     /// Whether the state in memory includes everything that any master has acknowledged.
     pub fn can_read_from_memory(&self) -> bool {
-        self.options.clock.now().0 < self.reads_until.load(Ordering::SeqCst) && self.is_open()
+        self.options.clock.now().0 < self.read_lease_deadline.load(Ordering::SeqCst) && self.is_open()
     }
 
     /// Whether another master may read from memory, so that this one must not be ahead of it.

@@ -11,8 +11,8 @@ use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
 use crate::limits::clients::is_control_plane;
+use crate::limits::shares::FairSharePool;
 pub use crate::limits::shares::Reservation;
-use crate::limits::shares::Shares;
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::wire::body::ReplyBody;
 use crate::wire::reply::{JSON, Reply, reply};
@@ -59,7 +59,7 @@ impl ColdReply {
     /// Converts this to an HTTP response, omitting invalid headers.
     pub(crate) fn into_reply(self) -> Reply {
         let body = match self.body {
-            ColdBody::Whole(bytes) => ReplyBody::whole(vec![bytes]),
+            ColdBody::Whole(bytes) => ReplyBody::from_chunks(vec![bytes]),
             ColdBody::Stream(reader) => reader.into_body(),
         };
         let mut reply = reply(self.code, HeaderValue::from_str(&self.content_type).unwrap_or(JSON), body);
@@ -101,13 +101,13 @@ pub struct ResourceAlias {
 
 /// The threads for blocking handlers. Half are reserved for the control plane and nodes.
 pub struct ThreadShares {
-    cluster: Shares,
-    tenants: Shares,
+    cluster: FairSharePool,
+    tenants: FairSharePool,
 }
 
 impl Default for ThreadShares {
     fn default() -> Self {
-        Self { cluster: Shares::new(Self::THREADS / 2, 16), tenants: Shares::new(Self::THREADS / 2, 4) }
+        Self { cluster: FairSharePool::new(Self::THREADS / 2, 16), tenants: FairSharePool::new(Self::THREADS / 2, 4) }
     }
 }
 
@@ -130,7 +130,7 @@ pub fn header_map(headers: &std::collections::BTreeMap<String, String>) -> http:
 }
 
 /// Names and values of all headers that are text.
-pub fn header_texts(headers: &http::HeaderMap) -> Vec<(String, String)> {
+pub fn header_pairs(headers: &http::HeaderMap) -> Vec<(String, String)> {
     let texts = headers.iter().map(|(name, value)| (name, value.to_str()));
     texts.filter_map(|(name, value)| Some((name.as_str().to_owned(), value.ok()?.to_owned()))).collect()
 }
@@ -216,7 +216,7 @@ impl ColdRoutes {
     }
 
     /// Whether the request goes to a handler that authorizes it.
-    pub fn authorizes(&self, method: &str, info: &RequestInfo<'_>) -> bool {
+    pub fn handler_authorizes(&self, method: &str, info: &RequestInfo<'_>) -> bool {
         info.resource.is_none() && self.find(method, info).is_ok_and(|(handler, _)| handler.authorizes())
     }
 }

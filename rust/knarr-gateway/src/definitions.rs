@@ -15,12 +15,12 @@ const PREFIXES: [&[u8]; 2] = [b"apiextensions.k8s.io/customresourcedefinitions/"
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tracks the revision of the last changed definition, and the revision up to which definitions are served.
-pub struct Definitions {
+pub struct DefinitionTracker {
     changed: watch::Sender<u64>,
     served: watch::Sender<u64>,
 }
 
-impl Definitions {
+impl DefinitionTracker {
     /// Subscribes to the store.
     pub fn start(store: &dyn knarr_store::Store) -> Arc<Self> {
         let made = Arc::new(Self { changed: watch::Sender::new(0), served: watch::Sender::new(0) });
@@ -50,7 +50,7 @@ impl Definitions {
     }
 }
 
-impl Sink for Definitions {
+impl Sink for DefinitionTracker {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
         let defines = |change: &Change| PREFIXES.iter().any(|prefix| change.key.starts_with(prefix));
         if space == KeySpace::Cluster && changes.iter().any(defines) {

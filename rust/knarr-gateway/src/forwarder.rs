@@ -42,7 +42,7 @@ pub const RETURN_SECONDS: (u64, u64) = (10, 60);
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
     /// The interval between probes of the chosen master.
-    pub pause: Duration,
+    pub probe_interval: Duration,
     /// After this time without a response, another master is chosen.
     pub silence: Duration,
     /// The timeout for a connection, and for the response of a candidate.
@@ -51,7 +51,7 @@ pub struct Timeouts {
 
 impl Default for Timeouts {
     fn default() -> Self {
-        Self { pause: Duration::from_secs(1), silence: Duration::from_secs(5), trial: Duration::from_secs(1) }
+        Self { probe_interval: Duration::from_secs(1), silence: Duration::from_secs(5), trial: Duration::from_secs(1) }
     }
 }
 
@@ -62,7 +62,7 @@ struct Selection {
     master: Option<SocketAddr>,
 }
 
-struct Shared {
+struct ForwarderState {
     tls: Arc<ClientConfig>,
     own: Option<SocketAddr>,
     timeouts: Timeouts,
@@ -87,14 +87,14 @@ enum Health {
 
 /// A forwarder that runs until it is dropped.
 pub struct Forwarder {
-    shared: Arc<Shared>,
+    shared: Arc<ForwarderState>,
     stop: watch::Sender<bool>,
 }
 
 impl Forwarder {
     /// Creates a forwarder. `tls` must trust the cluster's CA, and `own` is the master on this host, if any.
     pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, timeouts: Timeouts) -> Self {
-        let shared = Shared {
+        let shared = ForwarderState {
             tls,
             own,
             timeouts,
@@ -122,7 +122,7 @@ impl Forwarder {
         *self.shared.serving.lock() = masters;
     }
 
-    /// Sets the group that this host knew before. Call it before [`Forwarder::serve`].
+    /// Sets the group that this host knew before. Call it before [`Forwarder::register_routes`].
     pub fn set_group(&self, group: Group) {
         *self.shared.group.lock() = Some(group);
     }
@@ -160,7 +160,7 @@ impl Drop for Forwarder {
     }
 }
 
-async fn accept(shared: &Arc<Shared>, listener: TcpListener) {
+async fn accept(shared: &Arc<ForwarderState>, listener: TcpListener) {
     let permits = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok((client, _)) = listener.accept().await else {
@@ -176,7 +176,7 @@ async fn accept(shared: &Arc<Shared>, listener: TcpListener) {
     }
 }
 
-impl Shared {
+impl ForwarderState {
     /// Forwards one connection until either side closes it or another master is chosen.
     async fn forward(&self, mut client: TcpStream) {
         let mut chosen = self.chosen.subscribe();
@@ -254,7 +254,8 @@ impl Shared {
         let (first, last) = RETURN_SECONDS;
         let pauses = || first as f64 + (RandomState::new().hash_one(0) % ((last - first) * 100)) as f64 / 100.0;
         if better.is_empty()
-            || *due.get_or_insert_with(|| Instant::now() + self.timeouts.pause.mul_f64(pauses())) <= Instant::now()
+            || *due.get_or_insert_with(|| Instant::now() + self.timeouts.probe_interval.mul_f64(pauses()))
+                <= Instant::now()
         {
             *due = None;
             return better;
@@ -279,7 +280,7 @@ impl Shared {
             .into_iter()
             .enumerate()
             .map(|(index, master)| async move {
-                sleep(self.timeouts.pause / 20 * index as u32).await;
+                sleep(self.timeouts.probe_interval / 20 * index as u32).await;
                 let health = timeout(self.timeouts.trial, self.probe(&mut None, master)).await;
                 matches!(health, Ok(Health::Ready)).then_some(master)
             })
@@ -309,7 +310,7 @@ impl Shared {
 }
 
 /// Checks the chosen master forever, and chooses another one when necessary.
-async fn monitor_master(shared: &Shared) {
+async fn monitor_master(shared: &ForwarderState) {
     let mut masters = shared.masters.subscribe();
     let (mut connection, mut due) = (None, None);
     loop {
@@ -336,8 +337,8 @@ async fn monitor_master(shared: &Shared) {
         // Masters ignore the poll factor, because their controllers need a fast failover.
         let factor = connection.as_ref().filter(|_| shared.own.is_none()).map_or(1, |connection| connection.factor);
         tokio::select! {
-            () = sleep(shared.timeouts.pause * factor) => {}
-            () = shared.probe_requested.notified() => sleep(shared.timeouts.pause / 20).await,
+            () = sleep(shared.timeouts.probe_interval * factor) => {}
+            () = shared.probe_requested.notified() => sleep(shared.timeouts.probe_interval / 20).await,
             // The sender lives as long as the forwarder.
             _ = masters.changed() => {}
         }

@@ -13,24 +13,24 @@ use knarr_value::{FieldSelector, Value, stored};
 use tokio::sync::watch;
 
 use crate::aggregator::Aggregator;
-use crate::audit::{self, Audit};
-use crate::authn::oidc::Login;
-use crate::authn::token::{Signer, Tokens};
+use crate::audit::{self, Auditor};
+use crate::authn::oidc::OidcAuthenticator;
+use crate::authn::token::{Signer, TokenVerifier};
 use crate::authz::access;
 use crate::authz::escalation::EscalationGuard;
 use crate::authz::feed::AuthzFeed;
 use crate::cold::ColdRoutes;
 use crate::conn::listen;
 use crate::conn::tls::ServerTls;
-use crate::definitions::Definitions;
-use crate::flow::{Flow, FlowLimits};
+use crate::definitions::DefinitionTracker;
+use crate::flow::{FlowControl, FlowLimits};
 use crate::health::Health;
-use crate::limits::clients::Clients;
-use crate::limits::offload::Offload;
+use crate::limits::clients::ClientLimiter;
+use crate::limits::offload::OffloadPool;
 use crate::limits::response_budget::ResponseBudget;
 use crate::long_polls::LongPolls;
 use crate::metrics::{Metrics, write_header};
-use crate::proxy::kubelet::Kubelets;
+use crate::proxy::kubelet::KubeletClient;
 use crate::statics::StaticDocuments;
 use crate::webhooks::WebhookClient;
 use crate::wire::body::WatchMetrics;
@@ -44,7 +44,7 @@ pub struct Config {
     /// Public points (65 bytes) of older signing keys whose tokens are still accepted.
     pub older_keys: Vec<Vec<u8>>,
     /// The connection to kubelets.
-    pub kubelets: Kubelets,
+    pub kubelets: KubeletClient,
     pub flow: FlowLimits,
     /// Paths, including everything below them, that are open to anybody. Everything else returns 401 for anonymous
     /// users.
@@ -79,26 +79,26 @@ pub struct SetupError(#[from] StoreError);
 pub struct Gateway {
     pub machinery: Arc<Machinery>,
     pub authorizer: Arc<Authorizer>,
-    pub tokens: Tokens,
+    pub tokens: TokenVerifier,
     /// Signs ServiceAccount tokens. Replaced when the key is rotated.
     pub signer: ArcSwap<Signer>,
-    pub login: Login,
+    pub login: OidcAuthenticator,
     pub metrics: Metrics,
     pub statics: StaticDocuments,
     pub cold: ColdRoutes,
-    pub definitions: Arc<Definitions>,
+    pub definitions: Arc<DefinitionTracker>,
     pub aggregator: Arc<Aggregator>,
     pub health: Health,
-    pub(crate) flow: Arc<Flow>,
+    pub(crate) flow: Arc<FlowControl>,
     pub(crate) polls: LongPolls,
     pub(crate) unread: ResponseBudget,
-    pub(crate) clients: Clients,
-    pub(crate) offload: Arc<Offload>,
+    pub(crate) clients: ClientLimiter,
+    pub(crate) offload: Arc<OffloadPool>,
     pub(crate) watches: Arc<WatchMetrics>,
     /// The kubelet client. Replaced when its certificate is renewed.
-    pub kubelets: ArcSwap<Kubelets>,
+    pub kubelets: ArcSwap<KubeletClient>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) audit: OnceLock<Arc<Audit>>,
+    pub(crate) audit: OnceLock<Arc<Auditor>>,
     pub(crate) anonymous_paths: Vec<String>,
     pub(crate) body_bytes_max: usize,
     pub(crate) request_timeout: Duration,
@@ -140,19 +140,19 @@ impl Gateway {
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone())?;
-        let flow = Flow::new(config.flow, machinery.store())?;
+        let flow = FlowControl::new(config.flow, machinery.store())?;
         // Start the aggregator first, so that it sees each change before anyone who waits on `definitions`.
         let aggregator = Aggregator::start(&**machinery.store())?;
-        let definitions = Definitions::start(&**machinery.store());
+        let definitions = DefinitionTracker::start(&**machinery.store());
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
-        let login = Login::new(config.audiences.clone(), clock.clone());
-        let tokens = Tokens::new(config.issuer, config.audiences, keys);
-        tokens.revocations.follow(&**machinery.store())?;
+        let login = OidcAuthenticator::new(config.audiences.clone(), clock.clone());
+        let tokens = TokenVerifier::new(config.issuer, config.audiences, keys);
+        tokens.revocations.sync_from_store(&**machinery.store())?;
         Ok(Arc::new(Self {
             login,
-            clients: Clients::new(config.flow, authorizer.clone(), machinery.store().clone()),
+            clients: ClientLimiter::new(config.flow, authorizer.clone(), machinery.store().clone()),
             definitions,
             aggregator,
             machinery,
@@ -166,7 +166,7 @@ impl Gateway {
             flow: Arc::new(flow),
             polls: LongPolls::default(),
             unread: ResponseBudget::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
-            offload: Arc::new(Offload::new()),
+            offload: Arc::new(OffloadPool::new()),
             watches: Arc::default(),
             kubelets: ArcSwap::from_pointee(config.kubelets),
             clock,
@@ -207,7 +207,7 @@ impl Gateway {
 
     /// Checks whether `user` may do this. Errors: 403 with Kubernetes' message.
     pub fn authorize(&self, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
-        access::require(&self.authorizer, user, attributes)
+        access::require_permission(&self.authorizer, user, attributes)
     }
 
     /// The text of /metrics.

@@ -30,7 +30,7 @@ pub fn set_poll_factor(reply: &mut Reply, anonymous_connections: usize) {
 /// Named checks, which parts of the server set.
 pub struct Health {
     checks: RwLock<Vec<Check>>,
-    results: Family<Results, 2>,
+    results: Family<CheckResults, 2>,
     group: RwLock<Option<HeaderValue>>,
 }
 
@@ -43,7 +43,7 @@ struct Check {
 
 /// The results of one check of one endpoint.
 #[derive(Default)]
-struct Results {
+struct CheckResults {
     last: AtomicBool,
     /// Failures and successes.
     counts: [AtomicU64; 2],
@@ -53,7 +53,7 @@ impl Default for Health {
     fn default() -> Self {
         Self {
             checks: RwLock::default(),
-            results: Family::new(["name", "type"], Results::default),
+            results: Family::new(["name", "type"], CheckResults::default),
             group: RwLock::default(),
         }
     }

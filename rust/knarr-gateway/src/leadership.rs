@@ -73,7 +73,7 @@ impl Gateway {
             self.machinery.hub().send_bookmarks(knarr_watch::hash_user(&user.name));
         }
         let body = format!("{{\"term\":{term},\"revision\":{revision}}}\n");
-        reply(200, JSON, ReplyBody::whole(vec![body.into()]))
+        reply(200, JSON, ReplyBody::from_chunks(vec![body.into()]))
     }
 
     /// The term in the header of a write. Errors: 403 for users who may not request the leadership, 400 for an invalid

@@ -27,7 +27,7 @@ use crate::conn::listen::{self, Peer, PeerCertificate};
 use crate::conn::outbound;
 use crate::conn::tls::ServerTls;
 use crate::limits::clients::host_address;
-use crate::limits::shares::Shares;
+use crate::limits::shares::FairSharePool;
 use crate::query::{self, Query};
 use crate::wire::body::{BodyError, ReplyBody};
 use crate::wire::reply::{self, Reply, reply, text};
@@ -76,7 +76,7 @@ impl NodeServer {
         Box::pin(async move {
             let listener = tokio::net::TcpListener::from_std(listener)?;
             let revocations = self.revocations.clone();
-            let calls = Arc::new(Shares::new(CALLS_MAX, CLIENT_CALLS_MAX));
+            let calls = Arc::new(FairSharePool::new(CALLS_MAX, CLIENT_CALLS_MAX));
             let handler: listen::Handler = Arc::new(move |peer, request| {
                 let (server, calls) = (self.clone(), calls.clone());
                 Box::pin(async move { server.handle_request(&calls, peer, request).await })
@@ -86,7 +86,7 @@ impl NodeServer {
         })
     }
 
-    async fn handle_request(&self, calls: &Shares, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
+    async fn handle_request(&self, calls: &FairSharePool, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let user = match (peer.certificate.user(ASN1Time::now().timestamp()), &peer.certificate) {
             (Some(user), _) => user.clone(),
             (None, PeerCertificate::None) if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
@@ -114,7 +114,7 @@ impl NodeServer {
             resource: None,
             params: Vec::new(),
             query: query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            headers: crate::cold::header_texts(&parts.headers),
+            headers: crate::cold::header_pairs(&parts.headers),
             body,
         };
         let is_host = call.user.groups.iter().any(|group| group == knarr_authz::MASTERS || group == "system:nodes");
@@ -124,7 +124,7 @@ impl NodeServer {
         drop(reservation);
         if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Response(response) if response.code >= 400))
         {
-            peer.connection.authenticate(None);
+            peer.connection.mark_authenticated(None);
         }
         match response {
             Ok(NodeReply::Response(response)) => response.into_reply(),

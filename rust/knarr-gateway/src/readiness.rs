@@ -18,7 +18,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::conn::outbound::{self, Outgoing, full_body};
+use crate::conn::outbound::{self, OutgoingBody, full_body};
 use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
 
 /// A group of masters.
@@ -74,7 +74,7 @@ pub fn probe_all<'a>(
 /// A reusable connection for readiness probes.
 pub(crate) struct Probe {
     pub master: SocketAddr,
-    sender: SendRequest<Outgoing>,
+    sender: SendRequest<OutgoingBody>,
     /// The factor by which the master wants the probe interval lengthened.
     pub factor: u32,
 }

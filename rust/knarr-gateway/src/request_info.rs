@@ -87,7 +87,7 @@ impl<'a> RequestInfo<'a> {
     /// Parses a request. This never fails: any other path than a resource's counts as a non-resource path.
     pub fn parse(method: &Method, path: &'a str, query: &'a str) -> Self {
         let query = Query::parse(query);
-        let Some(found) = resource_path(path) else {
+        let Some(found) = parse_resource_path(path) else {
             return Self { verb: method_verb(method), path, query, ..Self::default() };
         };
         let named = !found.name.is_empty();
@@ -179,7 +179,7 @@ impl<'a> Segments<'a> {
     }
 }
 
-fn resource_path(path: &str) -> Option<ResourcePath<'_>> {
+fn parse_resource_path(path: &str) -> Option<ResourcePath<'_>> {
     let mut segments = Segments { rest: path.trim_matches('/'), malformed: path.starts_with("//") };
     let group = match segments.next()?.as_ref() {
         "api" => Cow::Borrowed(""),

@@ -3,7 +3,7 @@
 
 use knarr_admission::{Kind, Operation, Resource};
 use knarr_base::User;
-use knarr_machinery::{Options, Status, Subject};
+use knarr_machinery::{AdmissionSubject, Options, Status};
 use knarr_value::{Map, Value};
 
 use crate::cold::ColdRequest;
@@ -24,7 +24,7 @@ impl Gateway {
     ) -> Result<Vec<String>, Status> {
         let api_version = object.str_at(&["apiVersion"]);
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let subject = Subject {
+        let subject = AdmissionSubject {
             operation,
             resource: Resource {
                 group: at.group.as_ref().into(),
@@ -40,13 +40,17 @@ impl Gateway {
             options: options.map(|options| options.to_value(operation)).unwrap_or_default(),
         };
         let mut reviewed = Some(std::mem::take(object));
-        let warnings = self.machinery.review(&subject, &mut reviewed, None).await;
+        let warnings = self.machinery.run_webhooks_and_policies(&subject, &mut reviewed, None).await;
         *object = reviewed.unwrap_or_default();
         warnings
     }
 
     /// Reviews an object that a client has posted to a cold route.
-    pub(crate) async fn review_posted(&self, request: &ColdRequest, object: &mut Value) -> Result<Vec<String>, Status> {
+    pub(crate) async fn admit_posted_object(
+        &self,
+        request: &ColdRequest,
+        object: &mut Value,
+    ) -> Result<Vec<String>, Status> {
         let Some(at) =
             request.resource.as_ref().filter(|at| self.machinery.has_webhooks_or_policies(&at.group, &at.resource))
         else {
@@ -65,7 +69,7 @@ impl Gateway {
     }
 
     /// Reviews a stream to a pod, Service or node before it starts.
-    pub(crate) async fn review_stream(&self, target: &Target<'_>) -> Result<Vec<String>, Status> {
+    pub(crate) async fn admit_stream(&self, target: &Target<'_>) -> Result<Vec<String>, Status> {
         let at = target.info;
         // Reading logs is an ordinary read, which admission does not see.
         if at.subresource == "log" || !self.machinery.has_webhooks_or_policies(&at.group, &at.resource) {

@@ -31,7 +31,7 @@ use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
 use crate::health;
 use crate::leadership;
-use crate::limits::account::{Account, run_fairly};
+use crate::limits::account::{UserLimiter, run_fairly};
 use crate::limits::clients::{self, Client};
 use crate::limits::offload;
 use crate::limits::stream_usage;
@@ -55,7 +55,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> &'a str {
 }
 
 /// One request in progress, with everything known about it.
-struct Call<'a> {
+struct RequestContext<'a> {
     parts: &'a Parts,
     info: &'a RequestInfo<'a>,
     user: Arc<User>,
@@ -65,13 +65,13 @@ struct Call<'a> {
     client: Option<Arc<Client>>,
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     fn mutates(&self) -> bool {
         !matches!(self.parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 }
 
-fn account_of(client: &Option<Arc<Client>>) -> Option<&Account> {
+fn account_of(client: &Option<Arc<Client>>) -> Option<&UserLimiter> {
     client.as_ref().map(|client| &*client.account)
 }
 
@@ -101,7 +101,7 @@ impl Gateway {
         let mut answer = match self.check_access(&peer, &parts, &info, identified, trail.as_deref()).await {
             Err(refused) => reply::rejection(&refused),
             Ok((user, client)) => {
-                let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
+                let call = RequestContext { parts: &parts, info: &info, user, peer: Some(&peer), client };
                 audit::with_trail(trail.clone(), pin!(self.serve_with_timeout(&call, body, upgrade))).await
             }
         };
@@ -164,7 +164,7 @@ impl Gateway {
         let client = self.clients.find_or_create(&sender, peer.address.ip());
         if !peer.connection.is_authenticated() {
             let usage = client.as_ref().map(|client| self.clients.acquire_usage(client, &sender, 1, 0)).transpose()?;
-            peer.connection.authenticate(usage);
+            peer.connection.mark_authenticated(usage);
         }
         if let Some(client) = &client {
             self.clients.check_rate(client, &sender)?;
@@ -189,7 +189,7 @@ impl Gateway {
         let attributes = info.attributes();
         let (verdict, decided) = match if open { Ok(()) } else { self.authorize(&user, &attributes) } {
             Ok(()) => (Verdict::Allow, Ok(())),
-            Err(_) if self.cold.authorizes(parts.method.as_str(), info) => (Verdict::LeftToHandler, Ok(())),
+            Err(_) if self.cold.handler_authorizes(parts.method.as_str(), info) => (Verdict::LeftToHandler, Ok(())),
             Err(denied) => (Verdict::Forbid, Err(denied)),
         };
         if let Some(trail) = trail {
@@ -231,7 +231,7 @@ impl Gateway {
             {
                 Err(status) => reply::status(&status),
                 Ok(user) => {
-                    let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
+                    let call = RequestContext { parts: &parts, info: &info, user, peer: None, client: None };
                     audit::with_trail(trail.clone(), self.serve_with_timeout(&call, Upload::from_bytes(body), None))
                         .await
                 }
@@ -247,7 +247,12 @@ impl Gateway {
     }
 
     /// Applies the time limit, which includes the time in queues.
-    async fn serve_with_timeout(self: &Arc<Self>, call: &Call<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
+    async fn serve_with_timeout(
+        self: &Arc<Self>,
+        call: &RequestContext<'_>,
+        body: Upload,
+        upgrade: Option<OnUpgrade>,
+    ) -> Reply {
         let info = call.info;
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
@@ -271,7 +276,7 @@ impl Gateway {
     /// Applies the user's limits and flow control to the route.
     async fn serve_with_limits(
         self: &Arc<Self>,
-        call: &Call<'_>,
+        call: &RequestContext<'_>,
         body: Upload,
         upgrade: Option<OnUpgrade>,
         long_running: bool,
@@ -314,7 +319,7 @@ impl Gateway {
         }
     }
 
-    async fn route(self: &Arc<Self>, call: &Call<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
+    async fn route(self: &Arc<Self>, call: &RequestContext<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
             // Wait for pending CRDs, because a client that has just created one expects its kind in discovery.
             self.definitions.wait_until_served().await;
@@ -390,7 +395,7 @@ impl Gateway {
             Ok((handler, params)) => {
                 let reply = self.serve_cold_route(call, handler, params, body).await;
                 let reply = reply.unwrap_or_else(|status| reply::status(&status));
-                self.unread.hold(&call.user.name, call.mutates(), reply).await
+                self.unread.charge_response(&call.user.name, call.mutates(), reply).await
             }
             Err(true) => reply::status(&Status::no_such_method()),
             Err(false) => {
@@ -416,7 +421,7 @@ impl Gateway {
 
     async fn serve_object(
         &self,
-        call: &Call<'_>,
+        call: &RequestContext<'_>,
         kind: Arc<KindEntry>,
         found: &ResourcePath<'_>,
         body: Upload,
@@ -426,22 +431,24 @@ impl Gateway {
             Err(status) => return reply::status(&status),
         };
         if matches!(request.verb, Verb::List | Verb::Watch) || (request.verb == Verb::Get && call.client.is_some()) {
-            return Box::pin(self.unread.hold_read(&call.user.name, || self.call_machinery(call, request.clone())))
-                .await;
+            return Box::pin(
+                self.unread.build_within_budget(&call.user.name, || self.call_machinery(call, request.clone())),
+            )
+            .await;
         }
         let mutating = request.verb.mutates();
         let reply = self.call_machinery(call, request).await;
-        self.unread.hold(&call.user.name, mutating, reply).await
+        self.unread.charge_response(&call.user.name, mutating, reply).await
     }
 
-    async fn call_machinery(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
+    async fn call_machinery(&self, call: &RequestContext<'_>, request: machinery::Request) -> Reply {
         let bytes = offload::object_bytes(&self.machinery, &request);
         let _writing = match account_of(&call.client) {
             Some(account) if request.verb.mutates() => account.begin_write(bytes).await,
             _ => None,
         };
         // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
-        let is_slow = bytes > 0 && account_of(&call.client).is_some_and(Account::is_slow);
+        let is_slow = bytes > 0 && account_of(&call.client).is_some_and(UserLimiter::is_slow);
         let response = if is_slow || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
         } else {
@@ -452,7 +459,7 @@ impl Gateway {
 
     async fn object_request(
         &self,
-        call: &Call<'_>,
+        call: &RequestContext<'_>,
         kind: Arc<KindEntry>,
         found: &ResourcePath<'_>,
         body: Upload,
@@ -487,10 +494,10 @@ impl Gateway {
     }
 
     /// Converts the machinery's response to HTTP.
-    fn to_reply(&self, response: Response, call: &Call<'_>) -> Reply {
+    fn to_reply(&self, response: Response, call: &RequestContext<'_>) -> Reply {
         match response {
             Response::Whole { code, content_type, chunks, warnings, retry_after } => {
-                let mut reply = reply(code, HeaderValue::from_static(content_type), ReplyBody::whole(chunks));
+                let mut reply = reply(code, HeaderValue::from_static(content_type), ReplyBody::from_chunks(chunks));
                 reply::add_warnings(&mut reply, &warnings);
                 reply::set_retry_after(&mut reply, retry_after);
                 reply
@@ -508,7 +515,7 @@ impl Gateway {
 
     async fn serve_cold_route(
         &self,
-        call: &Call<'_>,
+        call: &RequestContext<'_>,
         handler: Arc<dyn crate::cold::ColdHandler>,
         params: Vec<(String, String)>,
         body: Upload,
@@ -520,7 +527,7 @@ impl Gateway {
         }
         let body = body.read(self.body_bytes_max).await?;
         // Strip the credentials. The handler gets the authenticated user instead.
-        let mut headers = crate::cold::header_texts(&call.parts.headers);
+        let mut headers = crate::cold::header_pairs(&call.parts.headers);
         headers.retain(|(name, _)| name != AUTHORIZATION.as_str());
         let request = ColdRequest {
             user: call.user.clone(),
@@ -535,7 +542,7 @@ impl Gateway {
         let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
         let expensive = offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body)
             || call.info.resource.as_ref().is_some_and(evaluates)
-            || account_of(&call.client).is_some_and(Account::is_slow);
+            || account_of(&call.client).is_some_and(UserLimiter::is_slow);
         let response = if expensive {
             self.offload.run(&call.user.name, handler.call(request)).await
         } else {

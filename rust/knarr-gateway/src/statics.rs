@@ -64,7 +64,7 @@ impl StaticDocuments {
             // Ignore the Accept header if there is only one representation, so that token verifiers always get the
             // keys.
             [only] => Some(only),
-            _ => negotiate::choose_offer(accept, offers.clone()).and_then(|at| forms.get(at)),
+            _ => negotiate::choose_media_type(accept, offers.clone()).and_then(|at| forms.get(at)),
         };
         let Some(document) = chosen else {
             let accepted = offers.collect::<Vec<_>>().join(", ");
@@ -75,8 +75,11 @@ impl StaticDocuments {
         let known = headers.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let unchanged =
             tagged && known.split(',').any(|tag| tag.trim().trim_start_matches("W/") == quoted || tag.trim() == "*");
-        let (code, body) =
-            if unchanged { (304, ReplyBody::Empty) } else { (200, ReplyBody::whole(vec![document.body.clone()])) };
+        let (code, body) = if unchanged {
+            (304, ReplyBody::Empty)
+        } else {
+            (200, ReplyBody::from_chunks(vec![document.body.clone()]))
+        };
         let mut reply = reply(code, document.content_type.clone(), body);
         let answer_headers = reply.headers_mut();
         answer_headers.insert(VARY, HeaderValue::from_static("Accept"));

@@ -27,7 +27,7 @@ const IDLE_MAX: usize = 64;
 /// Maximum response size: enough for a base64 patch that replaces all of the largest object.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-type Sender = SendRequest<outbound::Outgoing>;
+type Sender = SendRequest<outbound::OutgoingBody>;
 
 /// Where to connect to, and the name in the certificate and in the URL.
 struct Destination {
@@ -41,21 +41,21 @@ struct Connection {
     idle_since: Instant,
 }
 
-struct Shared {
+struct ConnectionPool {
     machinery: Weak<Machinery>,
     idle: Mutex<Vec<Connection>>,
 }
 
 /// Calls webhooks on the gateway's runtime, because requests may come from threads without a runtime.
 pub(crate) struct WebhookClient {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionPool>,
     runtime: Handle,
 }
 
 impl WebhookClient {
     /// Must be called on the runtime.
     pub fn new(machinery: &Arc<Machinery>) -> Self {
-        let shared = Shared { machinery: Arc::downgrade(machinery), idle: Mutex::default() };
+        let shared = ConnectionPool { machinery: Arc::downgrade(machinery), idle: Mutex::default() };
         Self { shared: Arc::new(shared), runtime: Handle::current() }
     }
 }
@@ -80,7 +80,7 @@ impl Webhooks for WebhookClient {
 
 /// The address of a webhook as errors show it.
 fn webhook_url(target: &Target) -> String {
-    match &target.place {
+    match &target.endpoint {
         Endpoint::Url(url) => url.clone(),
         Endpoint::Service { namespace, name, port, path } => {
             let slash = if path.starts_with('/') { "" } else { "/" };
@@ -102,7 +102,7 @@ fn failure_message(code: StatusCode, body: &[u8]) -> String {
     }
 }
 
-impl Shared {
+impl ConnectionPool {
     async fn send_review(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
         let to = self.resolve(target)?;
         let without_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -153,7 +153,7 @@ impl Shared {
     }
 
     fn resolve(&self, target: &Target) -> Result<Destination, String> {
-        match &target.place {
+        match &target.endpoint {
             Endpoint::Service { namespace, name, port, .. } => {
                 let machinery = self.machinery.upgrade().ok_or("the server is stopping")?;
                 let address = locate::service_endpoint(&machinery, namespace, name, *port)?;
@@ -177,6 +177,6 @@ mod tests {
     #[test]
     fn errors_show_where_a_webhook_is() {
         let place = Endpoint::Service { namespace: "a".into(), name: "b".into(), port: 443, path: "x".into() };
-        assert_eq!(webhook_url(&Target { place, ca: Vec::new() }), "https://b.a.svc:443/x");
+        assert_eq!(webhook_url(&Target { endpoint: place, ca: Vec::new() }), "https://b.a.svc:443/x");
     }
 }

@@ -19,8 +19,11 @@ use tokio::sync::watch;
 
 use crate::support::Pki;
 
-const PATIENCE: Timeouts =
-    Timeouts { pause: Duration::from_millis(20), silence: Duration::from_secs(1), trial: Duration::from_secs(1) };
+const PATIENCE: Timeouts = Timeouts {
+    probe_interval: Duration::from_millis(20),
+    silence: Duration::from_secs(1),
+    trial: Duration::from_secs(1),
+};
 
 /// A master. `code` is its response to /readyz; 0 for no response at all.
 struct Master {
@@ -160,7 +163,7 @@ async fn the_own_server_comes_first_while_it_is_ready() {
     for master in &masters {
         master.code.store(500, Ordering::Relaxed);
     }
-    tokio::time::sleep(PATIENCE.pause * 10).await;
+    tokio::time::sleep(PATIENCE.probe_interval * 10).await;
     assert!(forwarder.chosen().is_some());
     masters[0].code.store(200, Ordering::Relaxed);
     until("the one that is ready", || forwarder.chosen() == Some(masters[0].address)).await;

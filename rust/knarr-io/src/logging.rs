@@ -28,7 +28,7 @@ static VERBOSITY: AtomicUsize = AtomicUsize::new(1);
 /// Starts logging warnings and errors. Later calls do nothing.
 pub fn init() {
     // Do not log if standard error is closed, because a data file may later reuse its descriptor.
-    if poll(libc::STDERR_FILENO, 0) & libc::POLLNVAL == 0 {
+    if poll_writable(libc::STDERR_FILENO, 0) & libc::POLLNVAL == 0 {
         let _ = tracing::subscriber::set_global_default(Logger { fd: libc::STDERR_FILENO, dropped: 0.into() });
     }
 }
@@ -156,7 +156,7 @@ fn escape_unprintable(text: &str) -> String {
 
 /// Waits until `fd` is writable, and returns its events.
 #[allow(unsafe_code)]
-fn poll(fd: RawFd, timeout_ms: i32) -> i16 {
+fn poll_writable(fd: RawFd, timeout_ms: i32) -> i16 {
     let mut request = libc::pollfd { fd, events: libc::POLLOUT, revents: 0 };
     // SAFETY: the pointer refers to one valid pollfd.
     unsafe { libc::poll(&raw mut request, 1, timeout_ms) };
@@ -169,7 +169,7 @@ fn write_all(fd: RawFd, bytes: &[u8], timeout_ms: i32) -> bool {
     bytes.chunks(libc::PIPE_BUF).all(|piece| {
         // SAFETY: the pointer and the length describe a live slice.
         let write = || unsafe { libc::write(fd, piece.as_ptr().cast(), piece.len()) };
-        poll(fd, timeout_ms) == libc::POLLOUT && write() == piece.len().cast_signed()
+        poll_writable(fd, timeout_ms) == libc::POLLOUT && write() == piece.len().cast_signed()
     })
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use knarr_base::{BoxFuture, SeededRng, Term, User};
 use knarr_io::SystemClock;
 use knarr_io::scheduler::{Bind, SchedulerOptions, SchedulerThread, ServerParts};
-use knarr_machinery::{Accept, Machinery, NoHooks, Options, Parts, Request, Response, Verb};
+use knarr_machinery::{Accept, Dependencies, Machinery, NoHooks, Options, Request, Response, Verb};
 use knarr_schema::CompiledKind;
 use knarr_store::{MemoryMember, MemoryStore, Store};
 use knarr_value::TypeTable;
@@ -29,7 +29,7 @@ struct Master {
 impl Master {
     fn start(store: Arc<dyn Store>, panics: usize) -> Self {
         let types = Arc::new(TypeTable::load(TYPES).expect("the committed table"));
-        let machinery = Machinery::new(Parts {
+        let machinery = Machinery::new(Dependencies {
             hub: Arc::new(Hub::new(store.clone(), Arc::new(SystemClock), Limits::default())),
             store,
             clock: Arc::new(SystemClock),
@@ -53,7 +53,7 @@ impl Master {
         let bind: Bind = Arc::new(move |term: Term, bindings| -> BoxFuture<_> {
             let fails = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
             assert!(!fails, "a bug that a test put here");
-            binder.create_many(term, ("", "pods"), "binding", &Arc::default(), bindings)
+            binder.create_subresources(term, ("", "pods"), "binding", &Arc::default(), bindings)
         });
         let scheduler = SchedulerThread::start(ServerParts {
             options: SchedulerOptions::default(),

@@ -9,7 +9,7 @@ use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("event", Rule::Plain(validate_legacy)), ("eventStrict", Rule::Plain(validate_strict))],
+    rules: &[("event", Rule::Plain(validate_core_event)), ("eventStrict", Rule::Plain(validate_events_v1_event))],
     cells: &[
         ("event.lastSeen", event_last_seen_cell),
         ("event.firstSeen", event_first_seen_cell),
@@ -32,7 +32,7 @@ const CORE: FieldNames = FieldNames { object: "involvedObject", controller: "rep
 const EVENTS: FieldNames = FieldNames { object: "regarding", controller: "reportingController", message: "note" };
 
 /// Checks an Event of core v1.
-fn validate_legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_core_event(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_common_fields(scope, &CORE, errors);
 }
 
@@ -77,7 +77,7 @@ fn validate_common_fields(scope: &Scope<'_>, names: &FieldNames, errors: &mut Ve
 }
 
 /// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
-fn validate_strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_events_v1_event(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_common_fields(scope, &EVENTS, errors);
     let unset = |field: &str, path: &str, errors: &mut Vec<FieldError>| {
         if !is_unset(scope.get(field)) && !scope.get(field).is_zero() {

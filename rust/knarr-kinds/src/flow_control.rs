@@ -18,7 +18,7 @@ pub const NATIVES: Natives = Natives {
         ("mandatoryFlowSchema", Rule::Plain(validate_mandatory_schema)),
         ("mandatoryPriorityLevel", Rule::Plain(validate_mandatory_level)),
     ],
-    cells: &[("flowschema.dangling", dangling_cell)],
+    cells: &[("flowschema.dangling", missing_priority_level_cell)],
     ..Natives::NONE
 };
 
@@ -202,7 +202,7 @@ fn validate_fixed_spec(scope: &Scope<'_>, fixed: &Value, exception: &str, errors
     }
 }
 
-fn dangling_cell(row: &Row<'_>) -> Value {
+fn missing_priority_level_cell(row: &Row<'_>) -> Value {
     let conditions = list(row.object.get("status").unwrap_or(&Value::Null), "conditions");
     let dangling = conditions.iter().find(|condition| text(condition, "type") == "Dangling");
     dangling.map_or("?", |condition| text(condition, "status")).into()

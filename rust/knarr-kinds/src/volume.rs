@@ -26,7 +26,7 @@ pub const NATIVES: Natives = Natives {
         ("claimStatus", Rule::Plain(crate::claim::validate_status)),
         ("claimWarnings", Rule::Plain(crate::claim::collect_warnings)),
         ("nodeTermWarnings", Rule::Plain(crate::pod::warn_about_required_node_term)),
-        ("recycledRoot", Rule::Plain(validate_recycled_root)),
+        ("recycledRoot", Rule::Plain(reject_recycling_host_root)),
         ("topologyKeyWarning", Rule::Plain(warn_about_topology_key)),
         ("volumeAffinityUpdate", Rule::Plain(validate_affinity_update)),
         ("volumeCapacity", Rule::Plain(validate_volume_capacity)),
@@ -134,7 +134,7 @@ fn validate_volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Rejects the policy Recycle for the host's root directory, because recycling deletes all files below the path.
-fn validate_recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn reject_recycling_host_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.value.str_at(&["hostPath", "path"]);
     if path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | ".")) {
         let detail = "may not be 'recycle' for a hostPath mount of '/'";

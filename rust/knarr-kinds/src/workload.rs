@@ -2,7 +2,7 @@
 //! cells.
 
 use knarr_schema::library::{Rule, rule_with_args};
-use knarr_schema::rules::meta::Meta;
+use knarr_schema::rules::meta::MetadataRule;
 use knarr_schema::rules::selector::Selector;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::table::Row;
@@ -119,7 +119,7 @@ fn validate_selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors
 /// Validates the labels and annotations of a pod template. Error paths omit `metadata`.
 fn validate_template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = Scope { value: scope.get("metadata"), ..*scope };
-    Meta::Template.run(&metadata, errors);
+    MetadataRule::Template.run(&metadata, errors);
 }
 
 #[derive(Deserialize)]

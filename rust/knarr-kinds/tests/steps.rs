@@ -165,7 +165,7 @@ fn admit(case: &Case<'_>, object: &mut Value, found: &[(&str, Value)]) -> Result
             (read, value)
         })
         .collect();
-    kind.admit(&request, object, &reads)
+    kind.admit_mutating(&request, object, &reads)
 }
 
 fn active() -> (&'static str, Value) {

@@ -88,7 +88,7 @@ fn admit(kind: &CompiledKind, object: &mut Value, old: Option<&Value>) -> Result
     };
     let wanted = kind.admission_reads(Pass::Mutate, &request, object);
     let reads: Vec<_> = wanted.into_iter().map(|r| (r.clone(), found(&r).map(Arc::new))).collect();
-    kind.admit(&request, object, &reads).map_err(|denied| Verdict::Message(denied.message))
+    kind.admit_mutating(&request, object, &reads).map_err(|denied| Verdict::Message(denied.message))
 }
 
 #[derive(Debug)]

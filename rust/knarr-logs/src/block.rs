@@ -90,7 +90,7 @@ pub(crate) struct BlockPosition {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
-    pub place: BlockPosition,
+    pub position: BlockPosition,
     pub span: Span,
     pub lines: u32,
     /// The size of the texts before compression.
@@ -102,7 +102,7 @@ pub(crate) struct Header {
 
 impl Header {
     pub fn end_line(&self) -> u64 {
-        self.place.first_line.saturating_add(self.lines.into())
+        self.position.first_line.saturating_add(self.lines.into())
     }
 
     pub fn payload_bytes(&self) -> usize {
@@ -118,7 +118,7 @@ impl Header {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        let BlockPosition { first_line, segment_span, cursor } = self.place;
+        let BlockPosition { first_line, segment_span, cursor } = self.position;
         let start = out.len();
         out.extend(MAGIC);
         out.extend(first_line.to_le_bytes());
@@ -157,7 +157,7 @@ impl Header {
         let (lines, raw_bytes, text_bytes, time_bytes) = (size()?, size()?, size()?, size()?);
         let (place, checksum) =
             (BlockPosition { first_line, segment_span, cursor }, u32::from_le_bytes(take_array(rest)?));
-        Some(Header { place, span, lines, raw_bytes, text_bytes, time_bytes, checksum })
+        Some(Header { position: place, span, lines, raw_bytes, text_bytes, time_bytes, checksum })
     }
 }
 
@@ -194,7 +194,7 @@ impl Encoder {
         checksum.update(&times);
         let size = |len: usize| u32::try_from(len).map_err(io::Error::other);
         let header = Header {
-            place,
+            position: place,
             span: batch.span(),
             lines: size(batch.times.len())?,
             raw_bytes: size(batch.texts.len())?,

@@ -52,13 +52,13 @@ impl Catalog {
         rest.sort_by_key(age);
         let mut removed = Vec::new();
         if too_many > 0 {
-            rest = largest_group_first(rest, |source| &source.namespace, |_| 1);
+            rest = order_by_largest_group(rest, |source| &source.namespace, |_| 1);
             removed.extend(rest.drain(..too_many.min(rest.len())).cloned());
             rest.sort_by_key(age);
         }
         let mut bytes = beyond(self.disk_bytes - removed.iter().map(Segment::disk_bytes).sum::<u64>(), max_bytes);
-        let by_pod = largest_group_first(rest, |source| (&source.uid, &source.component), Segment::disk_bytes);
-        for segment in largest_group_first(by_pod, |source| &source.namespace, Segment::disk_bytes) {
+        let by_pod = order_by_largest_group(rest, |source| (&source.uid, &source.component), Segment::disk_bytes);
+        for segment in order_by_largest_group(by_pod, |source| &source.namespace, Segment::disk_bytes) {
             if bytes == 0 {
                 break;
             }
@@ -70,7 +70,7 @@ impl Catalog {
 }
 
 /// Orders segments for removal: each step takes the first segment of the group that is then the largest.
-fn largest_group_first<'a, Key: Eq + Hash>(
+fn order_by_largest_group<'a, Key: Eq + Hash>(
     segments: Vec<&'a Segment>,
     group: impl Fn(&'a Source) -> Key,
     size: impl Fn(&Segment) -> u64,

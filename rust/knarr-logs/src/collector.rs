@@ -210,7 +210,7 @@ impl Collector {
         self.output.max_bytes = max_bytes;
     }
 
-    pub fn remove_excess(&mut self) -> io::Result<()> {
+    pub fn evict_excess_segments(&mut self) -> io::Result<()> {
         let excess = self.output.catalog.lock().segments_to_evict(self.output.max_bytes, SEGMENTS_MAX);
         if excess.is_empty() { Ok(()) } else { self.remove(&excess, Reason::Retention) }
     }

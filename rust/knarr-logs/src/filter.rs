@@ -129,7 +129,7 @@ impl Filter {
     fn advance(&self, texts: &[u8], scan: &mut Scan, step_bytes: usize) -> usize {
         let (mut is_match, mut bytes) = (false, 0);
         let window = &texts[scan.start..texts.len().min(scan.start + step_bytes)];
-        if let Some(grep) = self.grep.as_ref().filter(|grep| grep.fits_blocks && !scan.has_crossed_lines)
+        if let Some(grep) = self.grep.as_ref().filter(|grep| grep.can_scan_blocks && !scan.has_crossed_lines)
             && let Some(last) = memrchr(b'\n', window)
         {
             let found = grep.find(&window[..last]);
@@ -155,7 +155,7 @@ impl Filter {
     }
 
     /// Texts that every selected line contains, unless it has a backslash.
-    pub(crate) fn verbatim_values(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn required_substrings(&self) -> impl Iterator<Item = &str> {
         self.conditions.iter().filter(|each| each.needle.is_some()).map(|each| each.value.as_str())
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct Grep {
     /// Maximum number of bytes matched in one step.
     pub step_bytes: usize,
     /// Whether the pattern can run over many lines at once with the same result.
-    pub fits_blocks: bool,
+    pub can_scan_blocks: bool,
 }
 
 /// How far a long line has been matched.
@@ -47,7 +47,12 @@ impl Grep {
         let clears_flags =
             text.split("(?").skip(1).any(|rest| rest.trim_start_matches(char::is_alphabetic).starts_with('-'));
         let fits_blocks = !text.contains("\\A") && !text.contains("\\z") && !clears_flags;
-        Ok(Grep { step_bytes: STEP_COST.div_ceil(dfa.get_nfa().states().len()), regex, dfa, fits_blocks })
+        Ok(Grep {
+            step_bytes: STEP_COST.div_ceil(dfa.get_nfa().states().len()),
+            regex,
+            dfa,
+            can_scan_blocks: fits_blocks,
+        })
     }
 
     /// Finds the first match in `lines`, which must not exceed `step_bytes`.

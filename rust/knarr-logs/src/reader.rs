@@ -290,7 +290,7 @@ impl OpenSegment {
     fn buffer_hits(&mut self, header: &Header, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<u64> {
         let reached = self.next_time.take().unwrap_or(header.span.min);
         for (index, text) in hits {
-            let (number, line) = (header.place.first_line + index as u64, scanned.line(index, text));
+            let (number, line) = (header.position.first_line + index as u64, scanned.line(index, text));
             let text = self.batch.texts.len()..self.batch.texts.len() + line.text.len();
             let is_next = self.buffered.is_empty() && line.time <= reached;
             if text.end + self.buffered.len() * size_of::<(u64, Hit)>() > share && !is_next {
@@ -312,7 +312,7 @@ impl LogReader {
         match open_if_selected(store, segment, filter) {
             Ok(Some((mut blocks, source))) => {
                 let there = blocks.header_at(self.offset).ok().flatten();
-                if there.is_some_and(|header| header.place.first_line == self.next_line) {
+                if there.is_some_and(|header| header.position.first_line == self.next_line) {
                     blocks.offset = self.offset;
                 }
                 let (next_block, next_time, batch, buffered) = Default::default();
@@ -349,7 +349,7 @@ impl LogReader {
                 Vec::new()
             }
         };
-        hits.retain(|(index, _)| lines.contains(&(header.place.first_line + *index as u64)));
+        hits.retain(|(index, _)| lines.contains(&(header.position.first_line + *index as u64)));
         let rest = open.buffer_hits(&header, &scanner.batch, hits, share);
         (self.next_line, open.next_block) = (rest.unwrap_or(lines.end), rest.and(Some(block)));
     }
@@ -367,7 +367,7 @@ impl LogReader {
             while self.next_line < segment.end_line {
                 let block = open.blocks.next_header().ok().flatten();
                 let reached =
-                    block.map_or(segment.end_line, |(_, header)| header.place.first_line.min(segment.end_line));
+                    block.map_or(segment.end_line, |(_, header)| header.position.first_line.min(segment.end_line));
                 if reached > self.next_line {
                     sink.notice(loss_notice(segment, Reason::Damaged, reached - self.next_line));
                     self.next_line = reached;

@@ -154,7 +154,7 @@ impl Search {
                 ScanResult::Damaged => Vec::new(),
             };
             let in_round =
-                hits.iter().filter(|(index, _)| block.1.place.first_line + (*index as u64) < segment.end_line);
+                hits.iter().filter(|(index, _)| block.1.position.first_line + (*index as u64) < segment.end_line);
             times.extend(in_round.map(|(index, _)| self.reader.scanner.batch.times[*index]));
         }
         if times.len() >= count.saturating_mul(if headers.is_empty() { 1 } else { 2 }) {

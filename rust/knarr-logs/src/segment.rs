@@ -118,9 +118,9 @@ impl Segment {
         let mut segment = Segment::empty(id, &preamble, (FIXED_BYTES + bytes.len()) as u64);
         let len = file.metadata()?.len();
         let mut blocks = BlockReader { file, offset: segment.start, len };
-        if let Some((offset, last)) = blocks.last_intact(&mut bytes)? {
+        if let Some((offset, last)) = blocks.find_last_intact_block(&mut bytes)? {
             segment.end_line = last.end_line();
-            (segment.span, preamble.cursor) = (last.place.segment_span, last.place.cursor);
+            (segment.span, preamble.cursor) = (last.position.segment_span, last.position.cursor);
             segment.bytes = offset + last.block_bytes();
         }
         let cut = segment.bytes < len;
@@ -211,7 +211,7 @@ impl BlockReader {
         Ok(offset + header.block_bytes() <= self.len && header.matches_payload(scratch))
     }
 
-    fn last_intact(&mut self, scratch: &mut Vec<u8>) -> io::Result<Option<(u64, Header)>> {
+    fn find_last_intact_block(&mut self, scratch: &mut Vec<u8>) -> io::Result<Option<(u64, Header)>> {
         read_at(&self.file, self.len.saturating_sub(TRAILER_BYTES as u64), TRAILER_BYTES, scratch)?;
         if let Some(offset) =
             scratch.first_chunk().and_then(|len| self.len.checked_sub(u32::from_le_bytes(*len).into()))

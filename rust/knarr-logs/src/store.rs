@@ -123,7 +123,7 @@ impl Store {
     pub fn set_max_bytes(&self, max_bytes: u64) -> io::Result<()> {
         self.with_collector(|collector| {
             collector.set_max_bytes(max_bytes);
-            collector.remove_excess()
+            collector.evict_excess_segments()
         })?
     }
 
@@ -145,7 +145,7 @@ impl Store {
     pub(crate) fn maintain(&self) -> io::Result<()> {
         self.with_collector(|collector| {
             collector.release_buffers();
-            collector.remove_expired().and(collector.remove_excess()).and(collector.save_losses())
+            collector.remove_expired().and(collector.evict_excess_segments()).and(collector.save_losses())
         })?
     }
 
@@ -201,7 +201,7 @@ impl Store {
             let mut steps = (0..STEPS_PER_TURN).map(|_| {
                 let more = collector.collect_chunk(path, read_mode);
                 // Ignore errors here; the next step or the maintenance reports a full disk.
-                let _ = collector.remove_excess();
+                let _ = collector.evict_excess_segments();
                 more
             });
             let more = steps.find(|more| !matches!(more, Ok(true))).unwrap_or(Ok(true));

@@ -165,7 +165,7 @@ impl Tail {
             return Ok(vec![current]);
         }
         let mut files = open_log_files(&self.path)?;
-        if let Some(index) = self.at.and_then(|at| index_of(&files, at)) {
+        if let Some(index) = self.at.and_then(|at| find_file_index(&files, at)) {
             return Ok(files.split_off(index));
         }
         if files.is_empty() {
@@ -173,7 +173,7 @@ impl Tail {
         }
         self.flush_partial_lines(batch, |_| true);
         let positions = self.cursor().positions;
-        let places = positions.map(|position| index_of(&files, position).map(|index| (index, position.offset)));
+        let places = positions.map(|position| find_file_index(&files, position).map(|index| (index, position.offset)));
         for (index, state) in self.streams.iter_mut().enumerate() {
             state.stored_to = places[index].map(|_| positions[index]);
         }
@@ -311,7 +311,7 @@ fn truncate_line(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
 }
 
 /// Finds the file of a position. A truncated file can have the same id as its copy; the length tells them apart.
-fn index_of(files: &[LogFile], position: Position) -> Option<usize> {
+fn find_file_index(files: &[LogFile], position: Position) -> Option<usize> {
     let long_enough = files.iter().rposition(|file| file.id == position.file && file.len >= position.offset);
     long_enough.or_else(|| files.iter().position(|file| file.id == position.file))
 }

@@ -105,7 +105,7 @@ fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: 
     out.write_all(&bytes)?;
     let mut next_line = segment.first_line;
     while next_line < segment.end_line {
-        let next = blocks.next_header()?.filter(|(_, header)| header.place.first_line == next_line);
+        let next = blocks.next_header()?.filter(|(_, header)| header.position.first_line == next_line);
         let (offset, header) = next.ok_or_else(damaged)?;
         next_line = header.end_line();
         if merged.is_empty() && header.raw_bytes as usize >= SMALL_BYTES {
@@ -118,7 +118,7 @@ fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: 
         merged.append(&batch);
         if merged.texts.len() >= MERGED_BYTES || merged.len() >= MERGED_LINES || next_line >= segment.end_line {
             out.write_all(
-                &encoder.encode(&merged, BlockPosition { first_line: next_line - merged.len(), ..header.place })?,
+                &encoder.encode(&merged, BlockPosition { first_line: next_line - merged.len(), ..header.position })?,
             )?;
             merged.clear();
         }

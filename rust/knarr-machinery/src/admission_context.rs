@@ -60,7 +60,8 @@ impl Cluster for AdmissionContext<'_> {
         if api_version == to.api_version() {
             return object.clone();
         }
-        let converted = self.find_entry(to).map(|entry| entry.forms.convert(&entry.compiled, object, api_version));
+        let converted =
+            self.find_entry(to).map(|entry| entry.served_versions.convert(&entry.compiled, object, api_version));
         with_type_meta(to, converted.as_ref().unwrap_or(object))
     }
 }

@@ -16,7 +16,7 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::released_usage::ReleasedUsage;
 use crate::status::Status;
-use crate::write::allocate::key_of;
+use crate::write::allocate::allocation_key;
 use crate::write::commit::{ExtraOps, ReadSet};
 
 /// Writes the current counter values to all objects that report them. Only the leader does this.
@@ -49,7 +49,7 @@ async fn publish_object_usage(
     let mut missing = Vec::new();
     let mut counters = Vec::with_capacity(names.len());
     for name in names {
-        match machinery.get_record(&key_of(&name))? {
+        match machinery.get_record(&allocation_key(&name))? {
             Some(record) => counters
                 .push(knarr_store::counter_value(Some(&record)).saturating_sub(released.amount_for(&name)).max(0)),
             None => missing.push(name),
@@ -68,7 +68,7 @@ async fn publish_object_usage(
 }
 
 /// Builds a synthetic create request, so that plugins can compute a stored object's usage.
-fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
+fn synthetic_create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
     AdmissionRequest {
         operation: Operation::Create,
         group: &entry.compiled.group,
@@ -95,7 +95,7 @@ fn released_usage_of(
     let read = Read::new(&reporter.compiled.group, &reporter.compiled.plural, namespace, name);
     machinery.released_usage(
         pods,
-        &create_request(pods, namespace, &User::default()),
+        &synthetic_create_request(pods, namespace, &User::default()),
         &[(read, Some(Arc::clone(object)))],
     )
 }
@@ -116,7 +116,7 @@ async fn initialize_counters(
     let user = User::default();
     let registry = machinery.registry();
     for entry in registry.iter().filter(|entry| entry.compiled.namespaced && entry.compiled.is_storage_version()) {
-        let request = create_request(entry, namespace, &user);
+        let request = synthetic_create_request(entry, namespace, &user);
         let reads = entry.compiled.admission_reads(Pass::Count, &request, &Value::Null);
         if !reads.iter().any(|read| read.group == *group && read.resource == *plural) {
             continue;
@@ -133,9 +133,9 @@ async fn initialize_counters(
     let same = Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision };
     let mut txn = Txn { space: KeySpace::Cluster, compare: vec![same], then: Vec::new(), otherwise: Vec::new() };
     for (name, sum) in sums {
-        let key = key_of(&name);
+        let key = allocation_key(&name);
         txn.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision: Revision(0) });
         txn.then.push(Op::Put { key, value: Bytes::from(sum.to_string()), lease: 0 });
     }
-    machinery.store.txn(txn).await.map(drop).map_err(|error| machinery.store_status(&error))
+    machinery.store.txn(txn).await.map(drop).map_err(|error| machinery.store_error_status(&error))
 }

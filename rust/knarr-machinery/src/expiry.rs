@@ -32,7 +32,7 @@ pub(crate) async fn remove_expired(machinery: &Arc<Machinery>) {
     }
     let reads = ReadSet { term: Some(standing.term), ..ReadSet::default() };
     for entry in expiring() {
-        let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { BTreeMap::new() };
+        let surplus = if entry.prefix == EVENTS { machinery.event_eviction_cutoffs() } else { BTreeMap::new() };
         let aged = due.get(&entry.compiled.lifetime_seconds).copied();
         if aged.is_some() || !surplus.is_empty() {
             remove_written_before(machinery, entry, |key| aged.max(surplus.get(namespace_of(key)).copied()), &reads)

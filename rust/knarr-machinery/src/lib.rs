@@ -35,9 +35,9 @@ mod versions;
 mod write;
 
 pub use hooks::{Guard, HookCall, HookResult, Hooks, NoHooks, RequestBody, Webhooks};
-pub use machinery::{Machinery, Parts};
+pub use machinery::{Dependencies, Machinery};
 pub use quota::QuotaUsage;
 pub use registry::{KindEntry, Registry};
 pub use request::{Accept, Api, Encoding, FieldValidation, Form, Options, Preconditions, Request, Response, Verb};
 pub use status::{Cause, Details, Resource, Status};
-pub use write::webhooks::Subject;
+pub use write::webhooks::AdmissionSubject;

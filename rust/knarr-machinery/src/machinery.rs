@@ -33,7 +33,7 @@ use crate::terminating::TerminatingPods;
 type Records = Vec<(Bytes, Arc<Record>)>;
 
 /// The dependencies of a [`Machinery`].
-pub struct Parts {
+pub struct Dependencies {
     pub store: Arc<dyn Store>,
     pub hub: Arc<Hub>,
     pub clock: Arc<dyn Clock>,
@@ -70,13 +70,13 @@ pub struct Machinery {
 }
 
 impl Machinery {
-    pub fn new(parts: Parts) -> Arc<Self> {
+    pub fn new(parts: Dependencies) -> Arc<Self> {
         let configurations = AdmissionConfigCache::new();
         parts.store.subscribe(configurations.clone());
         let (webhooks, rng) = (Arc::default(), Arc::new(Mutex::new(parts.rng)));
         Arc::new(Self {
             quota: Quota::new(&*parts.store),
-            terminating: TerminatingPods::of(&*parts.store),
+            terminating: TerminatingPods::scan_and_subscribe(&*parts.store),
             store: parts.store,
             hub: parts.hub,
             clock: parts.clock,
@@ -133,7 +133,7 @@ impl Machinery {
     fn install_registry(&self, registry: Registry, changed: &[Arc<KindEntry>]) {
         for changed in changed {
             let versions = registry.iter().filter(|entry| entry.prefix == changed.prefix);
-            changed.forms.set(versions.map(|entry| Arc::clone(&entry.compiled)).collect());
+            changed.served_versions.set(versions.map(|entry| Arc::clone(&entry.compiled)).collect());
         }
         self.registry.store(Arc::new(registry));
         self.configurations.invalidate(); // The kinds of webhooks and policies may have changed.
@@ -165,7 +165,8 @@ impl Machinery {
         if indexed.contains(&INDEXED_FIELD) {
             self.hub.add_index(resource, INDEXED_FIELD);
         }
-        let forms = registry.iter().find(|other| other.prefix == prefix).map(|other| Arc::clone(&other.forms));
+        let forms =
+            registry.iter().find(|other| other.prefix == prefix).map(|other| Arc::clone(&other.served_versions));
         Arc::new(KindEntry::new(compiled, resource, prefix, registry.generation(), forms.unwrap_or_default()))
     }
 
@@ -270,7 +271,7 @@ impl Machinery {
             records.push((key.clone(), Arc::clone(record)));
             true
         });
-        Ok((records, visited.map_err(|error| self.store_status(&error))?))
+        Ok((records, visited.map_err(|error| self.store_error_status(&error))?))
     }
 
     /// The current objects of a kind that are bound to a node.
@@ -284,7 +285,7 @@ impl Machinery {
 
     /// Waits until everything that was acknowledged before the call is applied. Errors: 503 if there is no leader.
     pub async fn barrier(&self) -> Result<Revision, Status> {
-        self.store.barrier().await.map_err(|error| self.store_status(&error))
+        self.store.barrier().await.map_err(|error| self.store_error_status(&error))
     }
 
     /// Waits until this member can serve a read, and returns its revision. `at_least` is the minimum revision: None
@@ -300,7 +301,7 @@ impl Machinery {
         let current = match self.store.barrier().await {
             // Without a leader, use the local revision, so that the check below reports a 504.
             Err(StoreError::NoLeader) if at_least.is_some() => applied,
-            reached => reached.map_err(|error| self.store_status(&error))?,
+            reached => reached.map_err(|error| self.store_error_status(&error))?,
         };
         if wanted > current.0 {
             return Err(Status::too_large_revision(wanted, current.0));
@@ -309,11 +310,11 @@ impl Machinery {
     }
 
     pub(crate) fn get_record(&self, key: &[u8]) -> Result<Option<Arc<Record>>, Status> {
-        self.store.get(KeySpace::Cluster, key, None).map_err(|error| self.store_status(&error))
+        self.store.get(KeySpace::Cluster, key, None).map_err(|error| self.store_error_status(&error))
     }
 
     /// Converts a store's failure to a response for clients.
-    pub(crate) fn store_status(&self, error: &StoreError) -> Status {
+    pub(crate) fn store_error_status(&self, error: &StoreError) -> Status {
         match error {
             StoreError::Compacted { .. } => {
                 let oldest = self.store.compacted(KeySpace::Cluster).0;
@@ -326,7 +327,7 @@ impl Machinery {
             StoreError::QuotaExceeded | StoreError::External { .. } => Status::unavailable(error.to_string()),
             // Report a timeout rather than a failure, because the write may have succeeded.
             StoreError::OutcomeUnknown => Status::timeout("request did not complete within the allotted timeout"),
-            StoreError::Superseded { .. } => Status::superseded(error),
+            StoreError::Superseded { .. } => Status::stale_leader_conflict(error),
             other => Status::internal(other),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use hashbrown::HashMap;
 use knarr_schema::ownership::Schema;
-use knarr_schema::{CompiledKind, Custom};
+use knarr_schema::{CompiledKind, CustomKind};
 use knarr_value::{Str, Value};
 use knarr_watch::ResourceId;
 
@@ -31,7 +31,7 @@ pub struct KindEntry {
     /// The JSON prefix of every object, such as `{"kind":"Pod","apiVersion":"v1",`.
     pub(crate) head: String,
     /// All versions whose objects are stored under the prefix.
-    pub(crate) forms: Arc<ServedVersions>,
+    pub(crate) served_versions: Arc<ServedVersions>,
 }
 
 impl KindEntry {
@@ -44,7 +44,7 @@ impl KindEntry {
     ) -> Self {
         let api_version = compiled.api_version();
         let head = format!("{{\"kind\":\"{}\",\"apiVersion\":\"{}\",", compiled.kind, api_version);
-        Self { compiled, resource, api_version, prefix, serial, head, forms }
+        Self { compiled, resource, api_version, prefix, serial, head, served_versions: forms }
     }
 
     /// The key prefix for objects of a kind. If the kind is another form of a stored kind, it is that kind's prefix.
@@ -67,7 +67,7 @@ impl KindEntry {
     }
 
     /// The custom kind, if a webhook converts between its versions.
-    pub(crate) fn webhook_converted(&self) -> Option<&Custom> {
+    pub(crate) fn custom_kind_with_webhook(&self) -> Option<&CustomKind> {
         self.compiled.custom.as_ref().filter(|custom| custom.webhook().is_some())
     }
 
@@ -80,7 +80,7 @@ impl KindEntry {
 
     /// Passes the kind's schema, which can convert to its other versions, to a closure.
     pub fn with_schema<T>(&self, with: impl FnOnce(Schema<'_>) -> T) -> T {
-        self.forms.with_schema(&self.compiled, with)
+        self.served_versions.with_schema(&self.compiled, with)
     }
 
     /// The group and kind of the storage version, which validation errors name.
@@ -114,12 +114,12 @@ impl KindEntry {
     }
 
     /// The `namespace/name` of a key, in the format of continue tokens.
-    pub(crate) fn text_after_prefix(&self, key: &[u8]) -> String {
+    pub(crate) fn relative_key(&self, key: &[u8]) -> String {
         String::from_utf8_lossy(key.get(self.prefix.len()..).unwrap_or_default()).into_owned()
     }
 
-    /// The reverse of [`Self::text_after_prefix`].
-    pub(crate) fn key_from(&self, text: &str) -> Bytes {
+    /// The reverse of [`Self::relative_key`].
+    pub(crate) fn absolute_key(&self, text: &str) -> Bytes {
         let mut key = BytesMut::from(&self.prefix[..]);
         key.put_slice(text.as_bytes());
         key.freeze()

@@ -58,7 +58,7 @@ const OVERDRAFT_BYTES_MAX: usize = 256 << 10;
 pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Writer {
+pub(crate) enum WriterClass {
     Server,
     Administrator,
     /// A node, the scheduler or a controller. It may write on behalf of a tenant.
@@ -67,7 +67,7 @@ pub(crate) enum Writer {
     Tenant,
 }
 
-impl Writer {
+impl WriterClass {
     pub fn of(user: &User) -> Self {
         let is_in = |wanted: &str| user.groups.iter().any(|group| group == wanted);
         match user.name.as_str() {
@@ -101,7 +101,7 @@ pub(crate) struct Put<'a> {
     pub old: Option<&'a Record>,
     /// The other operations of its transaction.
     pub others: &'a [Op],
-    pub writer: Writer,
+    pub writer: WriterClass,
 }
 
 impl Put<'_> {
@@ -125,7 +125,7 @@ impl Put<'_> {
 
     fn priority(&self) -> Priority {
         let is_under = |prefixes: &[&[u8]]| prefixes.iter().any(|prefix| self.key.starts_with(prefix));
-        if self.writer == Writer::Server || is_under(&HOST_CREDENTIAL_PREFIXES) {
+        if self.writer == WriterClass::Server || is_under(&HOST_CREDENTIAL_PREFIXES) {
             return Priority::Masters;
         }
         if self.added_bytes() > RESERVED_WRITE_BYTES_MAX {
@@ -192,9 +192,9 @@ impl Machinery {
     /// limit applies once the history is a quarter full, and allows a burst of another quarter.
     fn charge_write_rate(&self, put: &Put<'_>) -> Result<(), Status> {
         let unmetered_bytes = match put.writer {
-            Writer::Server | Writer::Administrator => usize::MAX,
-            Writer::Component => RESERVED_WRITE_BYTES_MAX,
-            Writer::Tenant => UNMETERED_BYTES_MAX,
+            WriterClass::Server | WriterClass::Administrator => usize::MAX,
+            WriterClass::Component => RESERVED_WRITE_BYTES_MAX,
+            WriterClass::Tenant => UNMETERED_BYTES_MAX,
         };
         let quarter = self.history_bytes_max() / 4;
         if put.value.len() <= unmetered_bytes || self.store.usage(KeySpace::Cluster).history_bytes < quarter {
@@ -302,7 +302,9 @@ impl Machinery {
             return Ok(());
         }
         let factor = match (put.writer, put.priority()) {
-            (Writer::Server | Writer::Administrator, _) | (Writer::Component, Priority::Cleanup) => return Ok(()),
+            (WriterClass::Server | WriterClass::Administrator, _) | (WriterClass::Component, Priority::Cleanup) => {
+                return Ok(());
+            }
             (_, Priority::Ordinary) => SHARE_FACTOR,
             (_, Priority::Update) => 2 * SHARE_FACTOR,
             _ => 4 * SHARE_FACTOR,
@@ -320,7 +322,7 @@ impl Machinery {
 
     /// When Events near their limit, returns for each namespace the revision up to which to delete them. That trims the
     /// largest namespaces to equal size, and the total to three quarters of the limit.
-    pub(crate) fn surplus_events(&self) -> BTreeMap<Bytes, Revision> {
+    pub(crate) fn event_eviction_cutoffs(&self) -> BTreeMap<Bytes, Revision> {
         let (usage, mut surplus, mut events) = (self.quota_usage(), BTreeMap::new(), Vec::new());
         let mut note = |key: &Bytes, record: &Arc<Record>| {
             events.push((key.slice_ref(namespace_of(key)), record.mod_revision, live_bytes(key, &record.value)));

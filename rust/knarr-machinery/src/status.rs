@@ -187,7 +187,7 @@ impl Status {
     }
 
     /// 409 for a write based on an outdated resourceVersion.
-    pub fn modified(resource: Resource<'_>, name: &str) -> Self {
+    pub fn stale_version_conflict(resource: Resource<'_>, name: &str) -> Self {
         Self::conflict(
             resource,
             name,
@@ -196,7 +196,7 @@ impl Status {
     }
 
     /// 409 for a write decided by a former leader, whose decision may be outdated.
-    pub fn superseded(why: impl fmt::Display) -> Self {
+    pub fn stale_leader_conflict(why: impl fmt::Display) -> Self {
         Self::failure(409, "Conflict", format!("Operation cannot be fulfilled: {why}"), Some(Details::default()))
     }
 
@@ -210,7 +210,7 @@ impl Status {
     }
 
     /// 410 for a watch or list whose revision has been compacted.
-    pub fn too_old(asked: u64, oldest: u64) -> Self {
+    pub fn revision_too_old(asked: u64, oldest: u64) -> Self {
         Self::expired(format!("too old resource version: {asked} ({oldest})"))
     }
 
@@ -293,13 +293,13 @@ impl Status {
     }
 
     /// A 500 that Kubernetes does not classify: without a reason, and with only the text.
-    pub fn plain_internal(message: impl Into<String>) -> Self {
+    pub fn internal_without_reason(message: impl Into<String>) -> Self {
         Self::failure(500, "", message.into(), None)
     }
 
     /// 500 for a value or transaction too large for the store, with etcd's text, as in Kubernetes.
     pub fn too_large_for_store() -> Self {
-        Self::plain_internal("etcdserver: request is too large")
+        Self::internal_without_reason("etcdserver: request is too large")
     }
 
     /// An error of a patch or an admission plugin with its own code, reason and text.
@@ -433,7 +433,7 @@ mod tests {
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"pods \"x\" not found","reason":"NotFound","details":{"name":"x","kind":"pods"},"code":404}"#,
         );
         check(
-            Status::modified(Resource { group: "apps", plural: "deployments" }, "d"),
+            Status::stale_version_conflict(Resource { group: "apps", plural: "deployments" }, "d"),
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"Operation cannot be fulfilled on deployments.apps \"d\": the object has been modified; please apply your changes to the latest version and try again","reason":"Conflict","details":{"name":"d","group":"apps","kind":"deployments"},"code":409}"#,
         );
         check(
@@ -441,7 +441,7 @@ mod tests {
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Success","details":{"name":"x","kind":"pods","uid":"u"}}"#,
         );
         check(
-            Status::too_old(1, 5),
+            Status::revision_too_old(1, 5),
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"too old resource version: 1 (5)","reason":"Expired","code":410}"#,
         );
     }

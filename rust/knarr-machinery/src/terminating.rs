@@ -18,7 +18,7 @@ const PODS_END: &[u8] = b"core/pods0";
 pub(crate) struct TerminatingPods(Mutex<BTreeSet<Bytes>>);
 
 impl TerminatingPods {
-    pub fn of(store: &dyn Store) -> Arc<Self> {
+    pub fn scan_and_subscribe(store: &dyn Store) -> Arc<Self> {
         let index = Arc::new(Self::default());
         store.subscribe(index.clone());
         loop {

@@ -98,7 +98,7 @@ fn many_pods_are_bound_side_by_side_each_with_its_revision() {
     }
     bindings.push(common::binding("nope", "n1"));
     let mut watcher = world.watch(&format!("GET pods?watch=1&resourceVersion={}", revision(&world.ok("GET pods", ""))));
-    let results = common::run(world.machinery.create_many(
+    let results = common::run(world.machinery.create_subresources(
         knarr_base::Term(1),
         ("", "pods"),
         "binding",

@@ -157,7 +157,7 @@ fn who_leads_no_more_writes_nothing() {
     }
     let bind = |term| {
         let bindings = vec![common::binding("p", "n")];
-        common::run(second.machinery.create_many(term, ("", "pods"), "binding", &Default::default(), bindings))
+        common::run(second.machinery.create_subresources(term, ("", "pods"), "binding", &Default::default(), bindings))
     };
     let bound = bind(before);
     assert_eq!(bound[0].as_ref().expect_err("superseded").code, 409);

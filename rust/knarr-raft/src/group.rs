@@ -26,9 +26,9 @@ use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
 use crate::log::{Entry, Log, LogContents, LogOptions, StoredHardState, oldest_segment};
 use crate::membership::{Change, Membership};
-use crate::message::{self, Malformed, acknowledges_beyond};
+use crate::message::{self, Malformed, acknowledges_past_log_end};
 use crate::metadata::Snapshot;
-use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, open_newest, remove_incoming};
+use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, open_newest, remove_incoming_snapshots};
 use crate::storage::{LogTail, build_tail, entry_from_raft, to_raft_metadata};
 
 /// The options for opening a group.
@@ -138,7 +138,7 @@ impl Group {
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<OpenedGroup, OpenError> {
         // Sync the directory before reading it, because a killed process may have left changes that are not durable.
         disk.sync_dir()?;
-        remove_incoming(&*disk)?;
+        remove_incoming_snapshots(&*disk)?;
         let identity = identity::read(&*disk)?;
         if let Some(checkpoint) = &options.checkpoint {
             checkpoint.check_files(identity.as_ref(), oldest_segment(&*disk)?.is_some())?;
@@ -333,7 +333,7 @@ impl Group {
     }
 
     /// Extracts the context from a ReadIndex response. Returns None if another incarnation sent the request.
-    fn own_read_context(&self, unique: &[u8]) -> Option<u64> {
+    fn parse_read_context(&self, unique: &[u8]) -> Option<u64> {
         let (ours, context) = unique.split_last_chunk::<8>()?;
         let is_ours = ours == [self.identity.id.0, self.log.incarnation].map(u64::to_le_bytes).concat();
         is_ours.then_some(u64::from_le_bytes(*context))
@@ -370,7 +370,7 @@ impl Group {
         let from = MemberId(message.from);
         if message.to != self.identity.id.0
             || self.membership.was_removed(from)
-            || acknowledges_beyond(&message, self.last_index())
+            || acknowledges_past_log_end(&message, self.last_index())
         {
             return;
         }
@@ -455,7 +455,7 @@ impl Group {
             }
             for read in ready.take_read_states() {
                 done.reads
-                    .extend(self.own_read_context(&read.request_ctx).map(|context| (context, LogIndex(read.index))));
+                    .extend(self.parse_read_context(&read.request_ctx).map(|context| (context, LogIndex(read.index))));
             }
             self.collect_committed(ready.take_committed_entries(), &mut done.committed);
             let entries = ready.take_entries();

@@ -6,7 +6,7 @@
 use knarr_base::{Disk, DiskError, DiskErrorKind, MemberId};
 
 use crate::error::OpenError;
-use crate::log::{read_all, remove_leftover};
+use crate::log::{read_all, remove_temporary_file};
 use crate::membership::Membership;
 use crate::message;
 
@@ -61,7 +61,7 @@ pub fn read(disk: &dyn Disk) -> Result<Option<Identity>, OpenError> {
 /// Records `identity` as the owner of the directory; durable when this returns.
 pub fn write(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     let body = identity.encode();
-    remove_leftover(disk, TEMPORARY)?;
+    remove_temporary_file(disk, TEMPORARY)?;
     let mut file = disk.create(TEMPORARY, 0)?;
     file.write_at(0, &[&crc32fast::hash(&body).to_le_bytes()[..], &body].concat())?;
     file.sync_data()?;

@@ -113,7 +113,7 @@ pub fn oldest_segment(disk: &dyn Disk) -> Result<Option<u32>, DiskError> {
 
 /// Removes the unfinished file `name` durably. If the removal were still pending at a power loss, the rename of the
 /// next file with this name could appear to have moved the old one.
-pub(crate) fn remove_leftover(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
+pub(crate) fn remove_temporary_file(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
     if disk.list()?.iter().any(|found| found == name) {
         marks::hit("raft.log.leftover");
         disk.remove(name)?;
@@ -123,7 +123,7 @@ pub(crate) fn remove_leftover(disk: &dyn Disk, name: &str) -> Result<(), DiskErr
 }
 
 /// Creates a file. If there is not enough space for all of it, removes it, so that others can use the space.
-fn create(disk: &dyn Disk, name: &str, size: u64) -> Result<(), DiskError> {
+fn create_preallocated_file(disk: &dyn Disk, name: &str, size: u64) -> Result<(), DiskError> {
     let created = disk.create(name, size);
     if created.as_ref().is_err_and(|error| error.kind == DiskErrorKind::Full) {
         disk.remove(name)?;
@@ -137,8 +137,8 @@ pub(crate) fn prepare_spare(disk: &dyn Disk, size: u64) -> Result<(), DiskError>
     if names.iter().any(|name| name == SPARE) {
         return Ok(());
     }
-    remove_leftover(disk, NEW_SPARE)?;
-    create(disk, NEW_SPARE, size)?;
+    remove_temporary_file(disk, NEW_SPARE)?;
+    create_preallocated_file(disk, NEW_SPARE, size)?;
     disk.rename(NEW_SPARE, SPARE)?;
     disk.sync_dir()
 }
@@ -217,8 +217,8 @@ impl Log {
         if spare {
             disk.rename(SPARE, &name)?;
         } else {
-            remove_leftover(disk, NEW)?;
-            create(disk, NEW, size)?;
+            remove_temporary_file(disk, NEW)?;
+            create_preallocated_file(disk, NEW, size)?;
             disk.rename(NEW, &name)?;
         }
         disk.sync_dir()?;

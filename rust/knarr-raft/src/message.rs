@@ -347,7 +347,7 @@ fn has_valid_terms_and_indexes(message: &Message, kind: eraftpb::MessageType) ->
 }
 
 /// Whether a message acknowledges entries after `last`. Raft would count them as replicated.
-pub(crate) fn acknowledges_beyond(message: &eraftpb::Message, last: LogIndex) -> bool {
+pub(crate) fn acknowledges_past_log_end(message: &eraftpb::Message, last: LogIndex) -> bool {
     message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.index > last.0
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use knarr_base::{Disk, DiskError, DiskErrorKind, File, LogIndex, Term};
 
 use crate::error::OpenError;
-use crate::log::{read_all, remove_leftover};
+use crate::log::{read_all, remove_temporary_file};
 use crate::membership::Membership;
 use crate::message;
 use crate::metadata::Snapshot;
@@ -49,7 +49,7 @@ pub struct SnapshotWriter<'a> {
 impl<'a> SnapshotWriter<'a> {
     /// Creates the temporary file and writes the header page.
     pub fn new(disk: &'a dyn Disk, snapshot: &Snapshot) -> Result<Self, DiskError> {
-        remove_leftover(disk, TEMPORARY)?;
+        remove_temporary_file(disk, TEMPORARY)?;
         let file = disk.create(TEMPORARY, 0)?;
         let mut writer = Self { disk, file, index: snapshot.index.0, number: 0, offset: 0, buffer: Vec::new() };
         let mut head = MAGIC.to_vec();
@@ -88,7 +88,7 @@ impl<'a> SnapshotWriter<'a> {
 
 /// Removes the file of a writer that failed, because on a full disk it takes up space.
 pub fn discard_unfinished(disk: &dyn Disk) -> Result<(), DiskError> {
-    remove_leftover(disk, TEMPORARY)
+    remove_temporary_file(disk, TEMPORARY)
 }
 
 /// Renames a complete, synced file to become the snapshot at `index`, and removes older snapshots.
@@ -185,7 +185,7 @@ pub(crate) fn install_snapshot(disk: &dyn Disk, mut received: ReceivedSnapshot) 
 }
 
 /// Removes received snapshot files of earlier processes.
-pub(crate) fn remove_incoming(disk: &dyn Disk) -> Result<(), DiskError> {
+pub(crate) fn remove_incoming_snapshots(disk: &dyn Disk) -> Result<(), DiskError> {
     disk.list()?.iter().filter(|name| name.starts_with(INCOMING)).try_for_each(|name| disk.remove(name))
 }
 
@@ -254,12 +254,12 @@ fn read(disk: &dyn Disk, file: &str) -> Result<SnapshotFile, OpenError> {
         return Err(damaged(0, "the file has no pages"));
     }
     let head = pages.remove(0);
-    let snapshot = parse_head(&head).filter(|snapshot| snapshot.index.0.max(snapshot.term.0) <= message::NUMBER_MAX);
+    let snapshot = parse_header(&head).filter(|snapshot| snapshot.index.0.max(snapshot.term.0) <= message::NUMBER_MAX);
     let snapshot = snapshot.ok_or_else(|| damaged(0, "not a snapshot of this version"))?;
     Ok(SnapshotFile { snapshot, pages, bytes: bytes.len() as u64 })
 }
 
-fn parse_head(head: &[u8]) -> Option<Snapshot> {
+fn parse_header(head: &[u8]) -> Option<Snapshot> {
     let rest = head.strip_prefix(MAGIC)?;
     if let Some(rest) = rest.strip_prefix(&VERSION.to_le_bytes()) {
         return message::decode_snapshot(rest).ok();

@@ -59,7 +59,7 @@ pub struct StateVersion {
 #[derive(Debug, Default)]
 pub struct PreemptionCosts {
     /// The pod priority and the version of the budgets for which the costs were computed.
-    made_for: (i64, u64),
+    cache_key: (i64, u64),
     /// For each node: the generation at which the cost was computed, and the cost.
     by_node: Vec<(u32, Option<PreemptionCost>)>,
 }
@@ -67,10 +67,10 @@ pub struct PreemptionCosts {
 impl PreemptionCosts {
     /// Clears the cache if the priority or the budgets have changed.
     pub fn clear_if_stale(&mut self, made_for: (i64, u64), nodes: &Nodes) {
-        if self.made_for != made_for {
+        if self.cache_key != made_for {
             self.by_node.clear();
         }
-        self.made_for = made_for;
+        self.cache_key = made_for;
         self.by_node.resize(nodes.column_len(), (0, None));
     }
 
@@ -119,7 +119,7 @@ impl Classes {
         self.uses += 1;
         let most = (SCORES_MAX / nodes.column_len().max(1)).clamp(CLASSES_MIN, CLASSES_MAX);
         if self.by_constraints.len() >= most && !self.by_constraints.contains_key(constraints) {
-            self.drop_oldest();
+            self.evict_oldest();
         }
         let class = self.by_constraints.entry(constraints.clone()).or_insert_with(|| Class {
             constraints: constraints.clone(),
@@ -131,7 +131,7 @@ impl Classes {
         class
     }
 
-    fn drop_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let mut ages: Vec<u64> = self.by_constraints.values().map(|class| class.used).collect();
         ages.sort_unstable();
         let keep_from = ages[ages.len() / 2];

@@ -29,9 +29,9 @@ struct Members {
     /// The number of members that are bound to a node.
     bound: usize,
     /// Pod counts by controller uid.
-    runs: HashMap<Str, ControllerCounts>,
+    by_controller: HashMap<Str, ControllerCounts>,
     /// The deadline at which an incomplete gang releases its nodes.
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 /// The pods of a controller in a gang.
@@ -45,7 +45,7 @@ impl Members {
     /// Updates the counts for a pod that joins or leaves the gang.
     fn count_pod(&mut self, key: &Key, pod: &Pod, gang: &Gang, joins: bool) {
         let add = |count: &mut usize| *count = if joins { *count + 1 } else { *count - 1 };
-        let run = self.runs.entry(gang.controller.clone()).or_default();
+        let run = self.by_controller.entry(gang.controller.clone()).or_default();
         if pod.succeeded {
             add(&mut run.succeeded);
         } else {
@@ -60,13 +60,13 @@ impl Members {
             }
         }
         if run.members + run.succeeded == 0 {
-            self.runs.remove(&gang.controller);
+            self.by_controller.remove(&gang.controller);
         }
     }
 
     fn succeeded_count(&self) -> usize {
         let counts = |(controller, run): &(&Str, &ControllerCounts)| !controller.is_empty() && run.members > 0;
-        self.runs.iter().filter(counts).map(|(_, run)| run.succeeded).sum()
+        self.by_controller.iter().filter(counts).map(|(_, run)| run.succeeded).sum()
     }
 }
 
@@ -104,7 +104,7 @@ impl Gangs {
             && let Some(members) = self.by_name.get(&name)
             && members.keys.is_empty()
         {
-            let forgotten = members.runs.is_empty();
+            let forgotten = members.by_controller.is_empty();
             self.cancel_timeout(&name);
             if forgotten {
                 self.by_name.remove(&name);
@@ -128,18 +128,18 @@ impl Gangs {
 
     /// Starts the timeout of an incomplete gang that holds nodes. `restart` restarts a running one.
     pub fn start_timeout(&mut self, name: &GangKey, gang: &Gang, now: Instant, restart: bool) {
-        let Some(members) = self.by_name.get_mut(name).filter(|members| restart || members.until.is_none()) else {
+        let Some(members) = self.by_name.get_mut(name).filter(|members| restart || members.deadline.is_none()) else {
             return;
         };
         let until = Instant(now.0.saturating_add(gang.timeout_seconds.saturating_mul(SECOND)));
-        if let Some(before) = members.until.replace(until) {
+        if let Some(before) = members.deadline.replace(until) {
             self.deadlines.remove(&(before, name.clone()));
         }
         self.deadlines.insert((until, name.clone()));
     }
 
     fn cancel_timeout(&mut self, name: &GangKey) {
-        if let Some(until) = self.by_name.get_mut(name).and_then(|members| members.until.take()) {
+        if let Some(until) = self.by_name.get_mut(name).and_then(|members| members.deadline.take()) {
             self.deadlines.remove(&(until, name.clone()));
         }
     }
@@ -157,14 +157,14 @@ impl Gangs {
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {
             self.deadlines.remove(&(until, name.clone()));
             if let Some(members) = self.by_name.get_mut(&name) {
-                members.until = Some(later);
+                members.deadline = Some(later);
                 self.deadlines.insert((later, name));
             }
         }
     }
 
     /// The earliest deadline of any gang.
-    pub fn wakes_at(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(until, _)| *until)
     }
 }

@@ -113,14 +113,14 @@ pub struct Pod {
     /// Whether a DaemonSet controls the pod.
     pub of_daemon_set: bool,
     /// The results of external plugins.
-    pub opinions: Option<Arc<[PluginResult]>>,
+    pub plugin_results: Option<Arc<[PluginResult]>>,
     /// The pod's family: the pods with the same namespace, labels and inter-pod terms. Set by the scheduler.
     pub family: FamilyId,
 }
 
 impl Pod {
     /// Read a Pod object.
-    pub fn of(object: &Value) -> Pod {
+    pub fn from_object(object: &Value) -> Pod {
         let empty = Value::Null;
         let spec = object.get("spec").unwrap_or(&empty);
         let text = |path: &[&str]| Str::from(object.str_at(path));
@@ -155,9 +155,9 @@ impl Pod {
             overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
             inter_pod: Arc::new(inter_pod),
             images: Arc::new(container_images(spec)),
-            gang: Gang::of(object),
+            gang: Gang::from_pod(object),
             of_daemon_set: controller_reference(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
-            opinions: None,
+            plugin_results: None,
             family: 0,
         }
     }

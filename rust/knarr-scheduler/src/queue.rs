@@ -155,20 +155,20 @@ impl Queue {
     }
 
     /// Moves all parked pods to the back-off queue, after a change that may make them schedulable.
-    pub fn release_parked(&mut self) {
+    pub fn unpark_all(&mut self) {
         for key in std::mem::take(&mut self.parked).into_values() {
             self.move_to_backoff(&key);
         }
     }
 
     /// Moves the parked pods that `concerns` selects to the back-off queue.
-    pub fn release_where(&mut self, concerns: impl Fn(&Key) -> bool) {
+    pub fn unpark_matching(&mut self, concerns: impl Fn(&Key) -> bool) {
         let keys: Vec<Key> = self.parked.values().filter(|key| concerns(key)).cloned().collect();
         keys.iter().for_each(|key| self.move_to_backoff(key));
     }
 
     /// Moves one pod to the back-off queue, if it is parked.
-    pub fn release_one(&mut self, key: &Key) {
+    pub fn unpark(&mut self, key: &Key) {
         if self.waiting.get(key).is_some_and(|waiting| matches!(waiting.state, State::Parked { .. })) {
             self.move_to_backoff(key);
         }
@@ -262,10 +262,10 @@ mod tests {
         assert_eq!(queue.next(Instant(0)), Some(pod.clone()));
         queue.record_failure(&pod, Instant(0));
         assert_eq!(queue.next(Instant(200 * SECOND)), None, "nothing changed");
-        queue.release_parked();
+        queue.unpark_all();
         assert_eq!(queue.next(Instant(200 * SECOND)), Some(pod.clone()));
         queue.record_failure(&pod, Instant(200 * SECOND));
-        queue.release_parked();
+        queue.unpark_all();
         assert_eq!(queue.wakes_at(), Some(Instant(202 * SECOND)), "the second back-off is two seconds");
         assert_eq!(queue.next(Instant(201 * SECOND)), None);
         assert_eq!(queue.next(Instant(202 * SECOND)), Some(pod));

@@ -84,7 +84,7 @@ pub struct Rules {
     /// The node's domain must contain matching pods.
     pub affinity: Vec<TallyId>,
     /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
-    pub first: bool,
+    pub matches_own_terms: bool,
     /// There must be no pods that the pod's own terms exclude.
     pub anti_affinity: Vec<TallyId>,
     /// There must be no pods whose terms exclude this one.
@@ -201,7 +201,7 @@ pub struct Relations {
     /// Counts changes of selectors.
     selector_changes: u64,
     /// The number of rules made so far.
-    made: u64,
+    last_rules_serial: u64,
     /// Unschedulable pods to retry, because a tally that they wait on has changed.
     pub woken: Vec<Key>,
     /// Set during trial placements, which are undone and must not wake waiting pods.
@@ -315,7 +315,7 @@ impl Relations {
     }
 
     /// Finds or creates the tally with this definition. A new tally is empty until it is refreshed.
-    pub fn tally_of(&mut self, definition: TallyDefinition) -> TallyId {
+    pub fn ensure_tally(&mut self, definition: TallyDefinition) -> TallyId {
         if let Some(id) = self.by_definition.get(&definition) {
             return *id;
         }
@@ -365,7 +365,7 @@ impl Relations {
         let matching =
             all.filter(|term| roles(term.role) && term.pod_selector.selects(&pod.namespace, labels, &pod.labels));
         let matching: Vec<AffinityTerm> = matching.cloned().collect();
-        matching.into_iter().map(|term| (term.role, self.tally_of(TallyDefinition::for_term(term)))).collect()
+        matching.into_iter().map(|term| (term.role, self.ensure_tally(TallyDefinition::for_term(term)))).collect()
     }
 
     /// The labels of a namespace.
@@ -417,7 +417,7 @@ impl Relations {
     }
 
     /// Registers a pod to be retried when one of its affinity or spread tallies grows.
-    pub fn await_change(&mut self, rules: &Rules, key: &Key) {
+    pub fn register_waiting_pod(&mut self, rules: &Rules, key: &Key) {
         for tally in rules.affinity.iter().chain(&rules.spread) {
             self.tallies[*tally].tally.waiting.insert(key.clone());
         }

@@ -199,7 +199,7 @@ impl Scheduler {
         if checks_bindings || self.capacity_grew || self.queue.has_ready_pods() {
             return Some(Instant(0));
         }
-        [self.queue.wakes_at(), self.gangs.wakes_at(), self.binding_due].into_iter().flatten().min()
+        [self.queue.wakes_at(), self.gangs.next_deadline(), self.binding_due].into_iter().flatten().min()
     }
 
     /// Adds or updates a node.
@@ -265,7 +265,7 @@ impl Scheduler {
 
     /// Adds or updates a pod from its API object.
     pub fn put_pod(&mut self, object: &Value) {
-        self.put(Pod::of(object));
+        self.put(Pod::from_object(object));
     }
 
     /// Adds or updates a parsed pod.
@@ -379,7 +379,7 @@ impl Scheduler {
     /// Retries all parked pods. Called when room may have become free, or a decision could not be carried out.
     pub fn retry_unschedulable(&mut self) {
         self.openings += 1;
-        self.queue.release_parked();
+        self.queue.unpark_all();
     }
 
     /// Try up to `limit` waiting pods, in order.
@@ -394,7 +394,7 @@ impl Scheduler {
         limit: usize,
         searched: &mut dyn FnMut(&Str, &[Outcome]),
     ) -> Vec<Outcome> {
-        self.wake_for_capacity();
+        self.retry_if_capacity_grew();
         let mut outcomes = self.poll_bindings(now);
         let released = self.release_gangs(now);
         if !released.is_empty() {
@@ -422,15 +422,15 @@ impl Scheduler {
             let is_cacheable = own.is_none() && lower.is_empty();
             let placed = match self.build_request(&pod) {
                 Ok(request) => {
-                    let is_cacheable = is_cacheable && !request.has_own_constraints();
-                    let found = self.place(&request, pod.priority, first, is_cacheable);
+                    let is_cacheable = is_cacheable && !request.has_pod_specific_constraints();
+                    let found = self.select_node(&request, pod.priority, first, is_cacheable);
                     if self.pod_to_explain.as_ref() == Some(&key) {
                         self.record_explanation(&request, &found);
                     }
                     match found {
                         Ok(at) => Ok((at, self.reserve_volumes(&request.unbound, at))),
                         Err(message) => {
-                            self.state.relations.await_change(&request.rules, &key);
+                            self.state.relations.register_waiting_pod(&request.rules, &key);
                             Err(self.preempt(own.as_ref(), &pod, Some(&request), message, is_cacheable))
                         }
                     }
@@ -485,7 +485,7 @@ impl Scheduler {
             constraints: pod.constraints.clone(),
             rules: relations.rules(profile, nodes, pod.family),
             images: pod.images.clone(),
-            opinions: pod.opinions.clone(),
+            plugin_results: pod.plugin_results.clone(),
             ..Request::default()
         };
         if pod.claims.is_empty() {
@@ -535,7 +535,7 @@ impl Scheduler {
     /// Requeues the pods that waited for other pods to be placed.
     fn requeue_woken_pods(&mut self) {
         let woken = std::mem::take(&mut self.state.relations.woken);
-        woken.iter().for_each(|key| self.queue.release_one(key));
+        woken.iter().for_each(|key| self.queue.unpark(key));
     }
 }
 

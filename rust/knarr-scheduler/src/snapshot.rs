@@ -88,7 +88,7 @@ impl Snapshot {
         let Some(subject) = watched_kind_of(object) else { return };
         self.clear_history();
         if subject == WatchedKind::Pod {
-            let pod = self.default_scheduler_name(Pod::of(object));
+            let pod = self.default_scheduler_name(Pod::from_object(object));
             self.waiting.retain(|other| other.namespace != pod.namespace || other.name != pod.name);
             if pod.node.is_empty() && !pod.ended {
                 self.scheduler.remove_pod(&pod.namespace, &pod.name);
@@ -188,7 +188,7 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
         now = Instant(now.0.saturating_add(PAUSE_NS));
     }
     for (index, pod) in pods.iter().enumerate().filter(|(index, _)| decisions.nodes[*index].is_none()) {
-        decisions.reasons.entry(index).or_insert_with(|| why_not_tried(pod));
+        decisions.reasons.entry(index).or_insert_with(|| skip_reason(pod));
         scheduler.remove_pod(&pod.namespace, &pod.name);
     }
     decisions
@@ -247,7 +247,7 @@ fn evict(
     any
 }
 
-fn why_not_tried(pod: &Pod) -> String {
+fn skip_reason(pod: &Pod) -> String {
     if pod.ended || pod.deleting {
         "the pod has ended".into()
     } else if pod.gated {

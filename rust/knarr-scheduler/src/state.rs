@@ -36,18 +36,21 @@ pub struct Request {
     pub exclusive: Vec<ClaimName>,
     /// Unbound claims, whose volumes are chosen together with the node.
     pub unbound: Vec<ClaimName>,
-    pub opinions: Option<Arc<[PluginResult]>>,
+    pub plugin_results: Option<Arc<[PluginResult]>>,
 }
 
 impl Request {
     /// Whether volumes or external plugins affect this pod. Its result then cannot be cached for its class.
-    pub fn has_own_constraints(&self) -> bool {
-        !self.to_attach.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
+    pub fn has_pod_specific_constraints(&self) -> bool {
+        !self.to_attach.is_empty()
+            || !self.exclusive.is_empty()
+            || !self.unbound.is_empty()
+            || self.plugin_results.is_some()
     }
 
     /// The first external plugin that rejects the node.
     pub fn rejecting_plugin(&self, at: Ordinal) -> Option<&PluginResult> {
-        self.opinions.as_ref()?.iter().find(|result| !result.admits(at))
+        self.plugin_results.as_ref()?.iter().find(|result| !result.admits(at))
     }
 }
 

@@ -129,11 +129,11 @@ impl Tally {
             self.bound = self.compute_bound();
         }
         if old == self.bound {
-            self.update_over_bits(column, domain, before > old);
+            self.update_nodes_over_bound(column, domain, before > old);
         } else {
             for each in 0..self.counts.len() {
                 let count = if each == domain { before } else { self.counts[each] };
-                self.update_over_bits(column, each, count > old);
+                self.update_nodes_over_bound(column, each, count > old);
             }
         }
     }
@@ -174,7 +174,7 @@ impl Tally {
     }
 
     /// Updates `over` for a domain's nodes. `was` says whether the domain exceeded the bound before.
-    fn update_over_bits(&mut self, column: &Column, domain: usize, was: bool) {
+    fn update_nodes_over_bound(&mut self, column: &Column, domain: usize, was: bool) {
         let over = self.counts[domain] > self.bound;
         if over != was {
             column.members[domain].iter().for_each(|node| self.over.set(*node as usize, over));

@@ -66,7 +66,7 @@ impl Volumes {
     pub fn put_claim(&mut self, namespace: &str, name: &str, object: Option<&Value>) {
         let key = (Str::from(namespace), Str::from(name));
         let before = self.claims.remove(&key);
-        let Some(mut claim) = object.map(|object| Claim::of(name, object)) else { return };
+        let Some(mut claim) = object.map(|object| Claim::from_object(name, object)) else { return };
         claim.assumed = before.filter(|before| before.id.is_unchanged(&claim.id)).and_then(|before| before.assumed);
         self.claims.insert(key, claim);
     }
@@ -74,7 +74,7 @@ impl Volumes {
     /// Adds or updates a PersistentVolume, or removes it if `object` is None.
     pub fn put_volume(&mut self, name: &str, object: Option<&Value>) {
         let before = self.take_volume(name);
-        let Some(mut volume) = object.map(|object| Volume::of(name, object)) else { return };
+        let Some(mut volume) = object.map(|object| Volume::from_object(name, object)) else { return };
         volume.assumed = before.filter(|before| before.id.is_unchanged(&volume.id)).and_then(|before| before.assumed);
         self.add_volume(volume);
     }
@@ -105,7 +105,7 @@ impl Volumes {
     /// Adds or updates a StorageClass, or removes it if `object` is None.
     pub fn put_class(&mut self, name: &str, object: Option<&Value>) {
         match object {
-            Some(object) => self.classes.insert(Str::from(name), Class::of(object)),
+            Some(object) => self.classes.insert(Str::from(name), Class::from_object(object)),
             None => self.classes.remove(name),
         };
     }
@@ -126,7 +126,7 @@ impl Volumes {
         if let Some(Capacity { class, terms, limit }) = &before {
             self.capacity_index.remove(class, terms.as_deref(), &(*limit, key.clone()));
         }
-        let Some(now) = object.and_then(Capacity::of) else { return false };
+        let Some(now) = object.and_then(Capacity::from_object) else { return false };
         self.capacity_index.insert(&now.class, now.terms.as_deref(), &(now.limit, key.clone()));
         let grew = before.is_none_or(|was| was.limit < now.limit || was.class != now.class || was.terms != now.terms);
         self.capacities.insert(key, now);

@@ -288,7 +288,7 @@ fn pods_that_fit_nowhere_do_not_slow_the_others() {
         assert_eq!(placed, 6000);
         spent
     };
-    let (alone, node_filter) = (took(0), took(100_000));
-    println!("60 s of work: {alone:.3} s, with 100,000 pods that fit nowhere {node_filter:.3} s");
-    assert!(node_filter - alone < 6.0, "{alone:.3} s became {node_filter:.3} s of a minute");
+    let (alone, among) = (took(0), took(100_000));
+    println!("60 s of work: {alone:.3} s, with 100,000 pods that fit nowhere {among:.3} s");
+    assert!(among - alone < 6.0, "{alone:.3} s became {among:.3} s of a minute");
 }

@@ -144,8 +144,8 @@ fn nobody_ends_in_vain() {
     assert_eq!(message(&mut scheduler, &pod("q", 9, 4, "", ""), 2), vain);
     scheduler.remove_pod("ns", "q");
     // A promise that holds no more is taken back.
-    let nominations = message(&mut scheduler, &pod("r", 9, 4, "", r#""nominatedNodeName":"a""#), 3);
-    assert_eq!(nominations, "r to  for ");
+    let text = message(&mut scheduler, &pod("r", 9, 4, "", r#""nominatedNodeName":"a""#), 3);
+    assert_eq!(text, "r to  for ");
 }
 
 #[test]

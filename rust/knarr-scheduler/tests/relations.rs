@@ -171,14 +171,14 @@ fn fits(nodes: &Nodes, placed: &Placed, pod: &Pod, at: u8) -> bool {
         let own = pod.apart.iter().any(|term| term.selects(pod.namespace, other) && same(*node, term.by_zone));
         own || other.apart.iter().any(|term| term.selects(other.namespace, pod) && same(*node, term.by_zone))
     });
-    let soft_spread = pod.spread.iter().filter(|each| !each.soft).all(|each| {
+    let hard_spread = pod.spread.iter().filter(|each| !each.soft).all(|each| {
         let counts = spread_counts(nodes, placed, pod, each);
         let lowest = if (counts.len() as i64) < each.domains_min { 0 } else { *counts.values().min().unwrap_or(&0) };
         domain(nodes, at, each.by_zone).is_some_and(|domain| {
             counts.get(&domain).unwrap_or(&0) + i64::from(each.app == pod.app) - lowest <= each.max_skew
         })
     });
-    admits(&nodes[&at], pod) && (near || first) && !clash && soft_spread
+    admits(&nodes[&at], pod) && (near || first) && !clash && hard_spread
 }
 
 /// Feasible nodes with the scores of both plugins, each with weight 1 and 1000.

@@ -30,7 +30,7 @@ fn cluster(nodes: usize, seed: u64) -> Snapshot {
 }
 
 fn pods(count: usize) -> Vec<Pod> {
-    (0..count).map(|number| Pod::of(&pod(&format!("p{number}"), 1 + number % 2, 0))).collect()
+    (0..count).map(|number| Pod::from_object(&pod(&format!("p{number}"), 1 + number % 2, 0))).collect()
 }
 
 #[test]
@@ -53,7 +53,9 @@ fn equal_seeds_give_equal_plans_and_a_second_run_changes_nothing() {
 #[test]
 fn an_explanation_is_about_the_decision_as_it_was() {
     let mut snapshot = cluster(2, 1);
-    let plan = snapshot.decide(vec![Pod::of(&pod("first", 4, 0)), Pod::of(&pod("second", 4, 0))]).expect("names");
+    let plan = snapshot
+        .decide(vec![Pod::from_object(&pod("first", 4, 0)), Pod::from_object(&pod("second", 4, 0))])
+        .expect("names");
     let first = snapshot.explain("d", "first").expect("decided");
     let name = |index: usize| snapshot.nodes()[plan.nodes[index].expect("a node") as usize].clone();
     assert_eq!(first.chosen, Ok(name(0)));
@@ -82,7 +84,7 @@ fn a_copy_can_be_drained_without_a_change_here() {
 #[test]
 fn a_pod_of_higher_priority_gets_the_node_of_another() {
     let mut snapshot = cluster(1, 1);
-    snapshot.decide(vec![Pod::of(&pod("low", 4, 0))]).expect("names");
-    let plan = snapshot.decide(vec![Pod::of(&pod("high", 4, 1))]).expect("names");
+    snapshot.decide(vec![Pod::from_object(&pod("low", 4, 0))]).expect("names");
+    let plan = snapshot.decide(vec![Pod::from_object(&pod("high", 4, 1))]).expect("names");
     assert_eq!((plan.nodes, plan.evicted.len()), (vec![Some(0)], 1));
 }

@@ -51,7 +51,7 @@ fn a_snapshot_decides_in_the_given_order() {
     let mut snapshot = Snapshot::new(Options::default(), 1);
     snapshot.put(&node("50"));
     let pods = (0..50).map(|number| pod("busy", number)).chain([pod("other", 0)]);
-    let decisions = snapshot.fork().decide(pods.map(|pod| Pod::of(&pod)).collect()).expect("distinct names");
+    let decisions = snapshot.fork().decide(pods.map(|pod| Pod::from_object(&pod)).collect()).expect("distinct names");
     assert_eq!(decisions.reasons.into_keys().collect::<Vec<_>>(), [50]);
 }
 

@@ -2,13 +2,13 @@
 
 use crate::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads};
 use crate::behavior::Behavior;
-use crate::custom::{self, Custom};
+use crate::custom::{self, CustomKind};
 use crate::decode::{DecodeError, DecodedObject};
 use crate::defaults::Defaults;
 use crate::doc::{CreatesDoc, DefinedBy, DependentsPolicy, KindDoc, ScaleDoc, SelectableDoc, StorageDoc};
 use crate::error::{CompileError, FieldError};
 use crate::library::{Conversion, Library};
-use crate::prepare::Prepare;
+use crate::prepare::PrepareSteps;
 use crate::rules::{Builder, Rules};
 use crate::subresource::Subresource;
 use crate::table::Columns;
@@ -105,14 +105,14 @@ pub struct CompiledKind {
     pub delete_warning: String,
     pub virtual_kind: bool,
     /// The schema of a custom kind, which has no type of its own.
-    pub custom: Option<Custom>,
+    pub custom: Option<CustomKind>,
     pub defined_by: Option<DefinedBy>,
     pub deprecation: String,
     pub description: String,
     behavior: Option<Box<dyn Behavior>>,
     selectable: Vec<SelectableField>,
     defaults: Defaults,
-    prepare: Prepare,
+    prepare: PrepareSteps,
     /// The admission plugins, in execution order.
     plugins: Vec<Box<dyn Plugin>>,
     rules: Rules,
@@ -166,12 +166,12 @@ impl CompiledKind {
         let scale = scale.map(|paths| [&*paths.spec_replicas, &*paths.status_replicas, &*paths.selector]);
         let custom = doc.custom.as_ref();
         let custom =
-            custom.map(|own| Custom::build(own, &doc.version, types, find_subresource("status").is_some(), scale));
+            custom.map(|own| CustomKind::build(own, &doc.version, types, find_subresource("status").is_some(), scale));
         let plugins = doc.admission.iter().map(|one| library.plugin(&one.plugin, one.settings.clone()));
         let warnings = Warnings::build(&doc.warnings, &mut builder)?;
         let rules = Rules { create, update, subresources: subresource_updates, groups: builder.finish()? };
         Ok(Self {
-            prepare: Prepare::build(&doc.prepare, &doc.subresources, library)?,
+            prepare: PrepareSteps::build(&doc.prepare, &doc.subresources, library)?,
             defaults: Defaults::build(&doc.defaults, types, type_id, library)?,
             plugins: plugins.collect::<Result<_, _>>()?,
             hooks: HookSteps::from_names(&doc.hooks)?,
@@ -242,12 +242,13 @@ impl CompiledKind {
             let same = |kind: &Self| kind.group == group && kind.plural == plural;
             let (mut versions, others): (Vec<Self>, Vec<Self>) = rest.into_iter().partition(same);
             rest = others;
-            let mut customs: Vec<&mut Custom> = versions.iter_mut().filter_map(|kind| kind.custom.as_mut()).collect();
+            let mut customs: Vec<&mut CustomKind> =
+                versions.iter_mut().filter_map(|kind| kind.custom.as_mut()).collect();
             if customs.is_empty() {
                 left.extend(versions);
                 continue;
             }
-            let served = Custom::link_versions(&mut customs)?;
+            let served = CustomKind::link_versions(&mut customs)?;
             left.extend(versions.into_iter().zip(served).filter(|(_, served)| *served).map(|(kind, _)| kind));
         }
         Ok(left)
@@ -255,7 +256,7 @@ impl CompiledKind {
 
     /// Whether this is the storage version, whose records can be served without conversion.
     pub fn is_storage_version(&self) -> bool {
-        self.storage.is_none() && self.custom.as_ref().is_none_or(Custom::is_storage_version)
+        self.storage.is_none() && self.custom.as_ref().is_none_or(CustomKind::is_storage_version)
     }
 
     /// Whether a record with the schema tag `tag` can be served in this version unchanged.
@@ -268,7 +269,7 @@ impl CompiledKind {
 
     /// The schema tag of new records.
     pub fn schema_tag(&self) -> &Str {
-        self.custom.as_ref().map_or(&self.version, Custom::schema_tag)
+        self.custom.as_ref().map_or(&self.version, CustomKind::schema_tag)
     }
 
     /// Converts a parsed body to canonical form, and reports unknown fields. Fails at the first value of a wrong type.
@@ -328,7 +329,12 @@ impl CompiledKind {
     /// Runs the mutating plugins in order, and stops at the first denial. `reads` has the objects that
     /// [`Self::admission_reads`] asked for. The prepare step later restores the order of the fields.
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
-    pub fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
+    pub fn admit_mutating(
+        &self,
+        request: &AdmissionRequest<'_>,
+        value: &mut Value,
+        reads: Reads<'_>,
+    ) -> Result<(), Denial> {
         self.plugins().try_for_each(|plugin| plugin.mutate(request, value, reads))
     }
 

@@ -222,7 +222,7 @@ impl Decoder<'_> {
             (Shape::Int32, Value::Int(n)) if i32::try_from(n).is_ok() => Value::Int(n),
             (Shape::Double, Value::Int(n)) => Value::Int(n),
             (Shape::Double, Value::Float(f)) => Value::Float(f),
-            (shape, value) => match scalar::decode_special(shape, &value) {
+            (shape, value) => match scalar::decode_special_scalar(shape, &value) {
                 Some(Ok(value)) => value,
                 Some(Err(error)) => {
                     self.error.get_or_insert_with(|| DecodeError::from_message(error));
@@ -311,23 +311,23 @@ pub fn restore_field_order(types: &TypeTable, id: TypeId, value: &mut Value) {
         let Some(position) = struct_type.field_index(name) else { continue };
         ordered &= position >= last;
         last = position;
-        reorder_shape(types, &struct_type.fields[position].shape, value);
+        restore_nested_field_order(types, &struct_type.fields[position].shape, value);
     }
     if !ordered {
         map.sort_by_key(|name| struct_type.field_index(name).unwrap_or(usize::MAX));
     }
 }
 
-fn reorder_shape(types: &TypeTable, shape: &Shape, value: &mut Value) {
+fn restore_nested_field_order(types: &TypeTable, shape: &Shape, value: &mut Value) {
     match (shape, value) {
         (Shape::Struct(id), value) => restore_field_order(types, *id, value),
         (Shape::List(inner), Value::List(items)) if !is_scalar(inner) => {
-            items.iter_mut().for_each(|item| reorder_shape(types, inner, item));
+            items.iter_mut().for_each(|item| restore_nested_field_order(types, inner, item));
         }
         (Shape::Map(inner), Value::Map(map)) => {
             map.sort_keys();
             if !is_scalar(inner) {
-                map.iter_mut().for_each(|(_, value)| reorder_shape(types, inner, value));
+                map.iter_mut().for_each(|(_, value)| restore_nested_field_order(types, inner, value));
             }
         }
         _ => {}

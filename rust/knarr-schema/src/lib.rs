@@ -34,7 +34,7 @@ pub use knarr_value::formats;
 pub use admission::{AdmissionRequest, Denial, Pass, Read, Reads};
 pub use behavior::Behavior;
 pub use compiled::{CompiledKind, HookSteps, SubresourceInfo};
-pub use custom::Custom;
+pub use custom::CustomKind;
 pub use decode::{DecodeError, DecodedObject};
 pub use doc::{ColumnDoc, KindDoc};
 pub use error::{CompileError, FieldError, Reason, check_format};

@@ -152,16 +152,18 @@ impl Library {
 
     pub(crate) fn plugin(&self, name: &str, settings: Json) -> Result<Box<dyn Plugin>, CompileError> {
         let make = find_native("admission", &self.plugins, "plugin", name)?;
-        make(or_empty(settings)).map_err(|error| CompileError::new(format!("admission/{name}"), error.to_string()))
+        make(settings_or_empty_object(settings))
+            .map_err(|error| CompileError::new(format!("admission/{name}"), error.to_string()))
     }
 
     pub(crate) fn behavior(&self, name: &str, settings: Json) -> Result<Box<dyn Behavior>, CompileError> {
         let make = find_native("behavior", &self.behaviors, "behavior", name)?;
-        make(or_empty(settings)).map_err(|error| CompileError::new(format!("behavior/{name}"), error.to_string()))
+        make(settings_or_empty_object(settings))
+            .map_err(|error| CompileError::new(format!("behavior/{name}"), error.to_string()))
     }
 }
 
-fn or_empty(settings: Json) -> Json {
+fn settings_or_empty_object(settings: Json) -> Json {
     if settings.is_null() { serde_json::json!({}) } else { settings }
 }
 

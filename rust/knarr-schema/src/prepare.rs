@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct Prepare {
+pub struct PrepareSteps {
     status: bool,
     generation: Vec<Vec<Str>>,
     create: Vec<Step>,
@@ -88,7 +88,7 @@ pub fn set_or_remove(value: &mut Value, path: &[Str], new: Value) {
     }
 }
 
-impl Prepare {
+impl PrepareSteps {
     pub fn build(doc: &PrepareDoc, subresources: &[SubresourceDoc], library: &Library) -> Result<Self, CompileError> {
         let split = |path: &str| path.split('.').map(Str::from).collect::<Vec<_>>();
         let changes = |one: &SubresourceDoc| match (one.changes.is_empty(), one.name.as_str()) {

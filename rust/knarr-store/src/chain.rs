@@ -142,7 +142,7 @@ impl Chain {
     }
 
     /// The current record.
-    pub fn live(&self) -> Option<&Arc<Record>> {
+    pub fn current_record(&self) -> Option<&Arc<Record>> {
         match &self.head {
             Version::Live(record) => Some(record),
             _ => None,
@@ -178,7 +178,7 @@ impl Chain {
     }
 
     /// The records before and after the change at `revision`.
-    pub fn records_around(&self, revision: Revision) -> (Option<Arc<Record>>, Option<Arc<Record>>) {
+    pub fn records_before_and_after(&self, revision: Revision) -> (Option<Arc<Record>>, Option<Arc<Record>>) {
         let Some(index) = self.index_at(revision) else { return (None, None) };
         let previous = index.checked_sub(1).and_then(|index| self.record(index));
         (previous, self.record(index))

@@ -391,7 +391,7 @@ impl Machine {
     pub fn recompute_digest(&self) -> u64 {
         let state = self.apply_state.lock();
         self.combine_digests(&state, |space| {
-            let live = space.index.iter().filter_map(|(key, chain)| Some(record_hash(key, chain.live()?)));
+            let live = space.index.iter().filter_map(|(key, chain)| Some(record_hash(key, chain.current_record()?)));
             live.fold(0, u64::wrapping_add)
         })
     }

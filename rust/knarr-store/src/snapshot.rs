@@ -329,7 +329,7 @@ fn unpack_keys(reader: &mut Reader) -> Result<KeysPage, Malformed> {
         if matches!(chain.head, Version::Packed(_)) {
             return Err(MISSING_SUCCESSOR);
         }
-        if let Some(record) = chain.live() {
+        if let Some(record) = chain.current_record() {
             keys.usage.keys += 1;
             keys.usage.live_bytes += KEY_BYTES + key.len() + chain.head.heap_bytes();
             keys.digest = keys.digest.wrapping_add(record_hash(&key, record));

@@ -98,7 +98,7 @@ impl Space {
     }
 
     pub fn head(&self, key: &[u8]) -> Option<&Arc<Record>> {
-        self.index.get(key)?.live()
+        self.index.get(key)?.current_record()
     }
 
     /// Visits the keys from `from` on as of `at`, and checks at most `keys_max` chains; a large record counts as
@@ -118,7 +118,7 @@ impl Space {
                 return Some(key.clone());
             }
             let past = if newest { None } else { chain.record_at(at) };
-            let record = if newest { chain.live() } else { past.as_ref() };
+            let record = if newest { chain.current_record() } else { past.as_ref() };
             seen += 1 + record.map_or(0, |record| record.value.len() / (8 << 10));
             let goes_on = record.is_none_or(|record| visit(key, record));
             if !goes_on {
@@ -145,7 +145,7 @@ impl Space {
     pub fn evaluate_at(&self, compare: &Compare, at: Revision) -> bool {
         let record = |key: &Bytes| {
             let chain = self.index.get(key)?;
-            if at == self.revision { chain.live().cloned() } else { chain.record_at(at) }
+            if at == self.revision { chain.current_record().cloned() } else { chain.record_at(at) }
         };
         let ordered = |key: &Bytes, op: Cmp, wanted: u64, of: fn(&Record) -> u64| {
             let found = record(key).map_or(0, |record| of(&record));
@@ -251,7 +251,7 @@ impl Space {
         let live: Vec<(Bytes, Arc<Record>)> = self
             .index
             .range::<[u8], _>(range)
-            .filter_map(|(key, chain)| Some((key.clone(), chain.live()?.clone())))
+            .filter_map(|(key, chain)| Some((key.clone(), chain.current_record()?.clone())))
             .collect();
         live.into_iter()
             .map(|(key, previous)| {
@@ -385,7 +385,7 @@ impl Space {
             }
             left -= SKIPS_PER_READ as isize;
             let Some(chain) = self.index.get(key) else { continue };
-            let (previous, record) = chain.records_around(*revision);
+            let (previous, record) = chain.records_before_and_after(*revision);
             found.push(Change { revision: *revision, key: key.clone(), record, previous });
         }
         None

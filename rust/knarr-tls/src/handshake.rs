@@ -7,7 +7,7 @@ use rustls::crypto::{
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, DigitallySignedStruct, Error};
 
-use crate::{has_signed, parse_if_version_1};
+use crate::{is_signed_by, parse_if_version_1};
 
 pub(crate) fn verify_tls12(
     message: &[u8],
@@ -18,7 +18,7 @@ pub(crate) fn verify_tls12(
     verify_tls12_signature(message, leaf, signed, algorithms).or_else(|error| {
         let leaf = parse_if_version_1(leaf).ok_or(error)?;
         match algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme) {
-            Some((_, candidates)) if has_signed(&leaf, message, signed.signature(), candidates) => {
+            Some((_, candidates)) if is_signed_by(&leaf, message, signed.signature(), candidates) => {
                 Ok(HandshakeSignatureValid::assertion())
             }
             _ => Err(CertificateError::BadSignature.into()),

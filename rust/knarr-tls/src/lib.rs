@@ -51,12 +51,12 @@ fn is_issued_by(
         authority.subject().as_raw() == leaf.issuer().as_raw()
             // Skip CAs with name constraints, which are not evaluated here.
             && matches!(authority.name_constraints(), Ok(None))
-            && has_signed(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
+            && is_signed_by(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
     })
 }
 
 /// Whether the key of `signer` has signed the message with one of the algorithms.
-fn has_signed(
+fn is_signed_by(
     signer: &X509Certificate<'_>,
     message: &[u8],
     signature: &[u8],

@@ -211,7 +211,7 @@ pub fn validate_c_identifier(value: &str) -> Vec<String> {
     )]
 }
 
-fn check_backstep_prefix(value: &str, out: &mut Vec<String>) {
+fn check_parent_dir_prefix(value: &str, out: &mut Vec<String>) {
     match value {
         "." => out.push("must not be '.'".into()),
         ".." => out.push("must not be '..'".into()),
@@ -230,7 +230,7 @@ fn validate_env_var_name(value: &str) -> Vec<String> {
             &["my.env-name", "MY_ENV.NAME", "MyEnvName1"],
         ));
     }
-    check_backstep_prefix(value, &mut out);
+    check_parent_dir_prefix(value, &mut out);
     out
 }
 
@@ -256,7 +256,7 @@ fn validate_config_map_key(value: &str) -> Vec<String> {
             &["key.name", "KEY_NAME", "key-name"],
         ));
     }
-    check_backstep_prefix(value, &mut out);
+    check_parent_dir_prefix(value, &mut out);
     out
 }
 

@@ -46,7 +46,7 @@ pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
 
 /// Returns the syntax error that Go would report, with Go's text where possible.
 pub fn syntax_error(pattern: &str) -> Option<String> {
-    if let Some(message) = go_only_error(pattern) {
+    if let Some(message) = find_go_only_syntax_error(pattern) {
         return Some(format!("error parsing regexp: {message}"));
     }
     let translated = translate(pattern);
@@ -77,7 +77,7 @@ pub fn syntax_error(pattern: &str) -> Option<String> {
 }
 
 /// Finds syntax that only Go rejects: nested repetition operators, counts above 1,000, and unknown escapes.
-fn go_only_error(pattern: &str) -> Option<String> {
+fn find_go_only_syntax_error(pattern: &str) -> Option<String> {
     const MAX: u32 = 1000;
     let chars: Vec<char> = pattern.chars().collect();
     let text = |from: usize, to: usize| chars[from..to].iter().collect::<String>();

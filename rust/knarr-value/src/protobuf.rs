@@ -57,7 +57,7 @@ pub fn decode_with(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: Unknown
 
 /// The contents of an envelope: a borrowed form of Kubernetes' `runtime.Unknown`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unknown<'a> {
+pub struct Envelope<'a> {
     pub api_version: &'a str,
     pub kind: &'a str,
     pub raw: &'a [u8],
@@ -66,9 +66,9 @@ pub struct Unknown<'a> {
 }
 
 /// Parses an envelope. Fails with [`Error::Protobuf`] if it is malformed.
-pub fn unwrap(bytes: &[u8]) -> Result<Unknown<'_>> {
+pub fn unwrap(bytes: &[u8]) -> Result<Envelope<'_>> {
     let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| wire::wire_error("the message does not begin with k8s\\0"))?;
-    let mut unknown = Unknown { api_version: "", kind: "", raw: &[], content_encoding: "", content_type: "" };
+    let mut unknown = Envelope { api_version: "", kind: "", raw: &[], content_encoding: "", content_type: "" };
     let mut r = Reader::new(rest);
     while let Some((number, kind)) = r.read_tag()? {
         match number {

@@ -157,7 +157,7 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
     if hole_at > bytes.len() || !(json_at - owners_at).is_multiple_of(16) {
         return Err(Error::Stored("positions beyond the end"));
     }
-    let mut header = Pairs(&bytes[FIXED_HEADER_BYTES..fields_at]);
+    let mut header = HeaderPairs(&bytes[FIXED_HEADER_BYTES..fields_at]);
     let version = if format == Some(VERSIONED) { header.read_string().ok_or(Error::Stored("no version"))? } else { "" };
     let labels_at = fields_at - header.0.len();
     Ok(StoredRef { bytes, version, labels_at, fields_at, owners_at, json_at, hole_at })
@@ -166,9 +166,9 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
 /// An iterator over the key-value pairs of a header. It stops at corrupt bytes, which the log's checksums should
 /// already have caught.
 #[derive(Clone, Debug)]
-pub struct Pairs<'a>(&'a [u8]);
+pub struct HeaderPairs<'a>(&'a [u8]);
 
-impl<'a> Pairs<'a> {
+impl<'a> HeaderPairs<'a> {
     fn read_string(&mut self) -> Option<&'a str> {
         let (mut n, mut shift) = (0usize, 0);
         loop {
@@ -189,7 +189,7 @@ impl<'a> Pairs<'a> {
     }
 }
 
-impl<'a> Iterator for Pairs<'a> {
+impl<'a> Iterator for HeaderPairs<'a> {
     type Item = (&'a str, &'a str);
     fn next(&mut self) -> Option<Self::Item> {
         Some((self.read_string()?, self.read_string()?))
@@ -216,16 +216,16 @@ impl<'a> StoredRef<'a> {
         self.bytes[1] & FINALIZERS != 0
     }
 
-    pub fn labels(&self) -> Pairs<'a> {
-        Pairs(&self.bytes[self.labels_at..self.fields_at])
+    pub fn labels(&self) -> HeaderPairs<'a> {
+        HeaderPairs(&self.bytes[self.labels_at..self.fields_at])
     }
 
     pub fn label(&self, key: &str) -> Option<&'a str> {
         self.labels().find(|(k, _)| *k == key).map(|(_, v)| v)
     }
 
-    pub fn fields(&self) -> Pairs<'a> {
-        Pairs(&self.bytes[self.fields_at..self.owners_at])
+    pub fn fields(&self) -> HeaderPairs<'a> {
+        HeaderPairs(&self.bytes[self.fields_at..self.owners_at])
     }
 
     pub fn field(&self, name: &str) -> Option<&'a str> {
@@ -503,7 +503,7 @@ mod tests {
             let h = Header { version: version.into(), uid, labels: own(labels), owners, fields: own(fields), hole, deleting, finalizers };
             let bytes = encode(&h, &json);
             let r = decode(&bytes).unwrap();
-            let owned = |p: Pairs<'_>| p.map(|(k, v)| (k.into(), v.into())).collect::<Vec<(Str, Str)>>();
+            let owned = |p: HeaderPairs<'_>| p.map(|(k, v)| (k.into(), v.into())).collect::<Vec<(Str, Str)>>();
             let back = Header {
                 version: r.version().into(), uid: r.uid(), labels: owned(r.labels()), owners: r.owners().collect(), fields: owned(r.fields()),
                 hole: r.json_before_hole().len() as u32, deleting: r.is_deleting(), finalizers: r.has_finalizers(),

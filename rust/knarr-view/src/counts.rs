@@ -24,7 +24,7 @@ type Map<K, V> = HashMap<K, V, FixedState>;
 pub(crate) struct Counts {
     /// The slots to group by, besides the namespace: the labels, then the requested fields.
     slots: Box<[usize]>,
-    of: Map<Uid, Map<Box<[Atom]>, u32>>,
+    by_controller: Map<Uid, Map<Box<[Atom]>, u32>>,
 }
 
 /// The objects of one controller that have equal values in the requested fields.
@@ -44,7 +44,7 @@ pub(crate) fn controller<'p>(pool: &'p Pool, record: &Record) -> Option<&'p Uid>
 
 impl Counts {
     pub fn new(fields: &[usize]) -> Self {
-        Self { slots: std::iter::once(LABELS).chain(fields.iter().copied()).collect(), of: Map::default() }
+        Self { slots: std::iter::once(LABELS).chain(fields.iter().copied()).collect(), by_controller: Map::default() }
     }
 
     pub fn fields(&self) -> &[usize] {
@@ -63,13 +63,13 @@ impl Counts {
     pub fn add(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
         let group = self.group_of(record);
-        *self.of.entry(controller.clone()).or_default().entry(group).or_default() += 1;
+        *self.by_controller.entry(controller.clone()).or_default().entry(group).or_default() += 1;
     }
 
     pub fn remove(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
         let group = self.group_of(record);
-        let Some(groups) = self.of.get_mut(controller) else { return };
+        let Some(groups) = self.by_controller.get_mut(controller) else { return };
         if let Some(count) = groups.get_mut(&group) {
             *count -= 1;
             if *count == 0 {
@@ -77,12 +77,12 @@ impl Counts {
             }
         }
         if groups.is_empty() {
-            self.of.remove(controller);
+            self.by_controller.remove(controller);
         }
     }
 
     pub fn groups(&self, controller: &Uid) -> impl Iterator<Item = Group<'_>> {
-        let groups = self.of.get(controller).into_iter().flatten();
+        let groups = self.by_controller.get(controller).into_iter().flatten();
         groups.map(|(atoms, &count)| Group { count, namespace: atoms[0], labels: atoms[1], fields: &atoms[2..] })
     }
 }

@@ -44,7 +44,7 @@ impl Feed {
 
 impl Receiver for Feed {
     fn begin_list(&self) {
-        self.view().begin();
+        self.view().begin_list();
     }
 
     fn apply_page(&self, body: &[u8]) -> Result<Page, Error> {
@@ -55,7 +55,7 @@ impl Receiver for Feed {
 
     fn finish_list(&self, revision: &str) {
         let mut view = self.view();
-        view.finish();
+        view.finish_list();
         view.set_revision(revision.parse().unwrap_or(0));
     }
 

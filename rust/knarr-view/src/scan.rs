@@ -166,11 +166,11 @@ pub fn unescape(inner: &[u8]) -> Cow<'_, str> {
             Some('b') => out.push('\u{8}'),
             Some('f') => out.push('\u{c}'),
             Some('u') => {
-                let unit = hex4(&mut rest);
+                let unit = take_hex_code_unit(&mut rest);
                 let code = match unit {
                     Some(high @ 0xd800..=0xdbff) if rest.starts_with("\\u") => {
                         let mut after = &rest[2..];
-                        match hex4(&mut after) {
+                        match take_hex_code_unit(&mut after) {
                             Some(low @ 0xdc00..=0xdfff) => {
                                 rest = after;
                                 Some(0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00))
@@ -190,7 +190,7 @@ pub fn unescape(inner: &[u8]) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-fn hex4(rest: &mut &str) -> Option<u32> {
+fn take_hex_code_unit(rest: &mut &str) -> Option<u32> {
     let code = u32::from_str_radix(rest.get(..4)?, 16).ok()?;
     *rest = &rest[4..];
     Some(code)

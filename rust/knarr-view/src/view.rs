@@ -269,11 +269,11 @@ impl View {
     // ---- changing ----
 
     /// Starts a list. Objects that it does not contain are removed by `finish_list`.
-    pub fn begin(&mut self) {
+    pub fn begin_list(&mut self) {
         self.apply_or_defer(PendingStep::BeginList);
     }
 
-    pub fn finish(&mut self) {
+    pub fn finish_list(&mut self) {
         self.apply_or_defer(PendingStep::FinishList);
     }
 

@@ -134,10 +134,10 @@ proptest! {
                     model.insert(key, plain);
                     let items: Vec<_> = model.values().map(Plain::json).collect();
                     let body = format!(r#"{{"metadata":{{"resourceVersion":"{revision}"}},"items":[{}]}}"#, items.join(","));
-                    view.begin();
+                    view.begin_list();
                     let (_, batch) = view.projection().parse_list(body.as_bytes()).expect("a list");
                     view.apply(batch);
-                    view.finish();
+                    view.finish_list();
                 }
                 _ => {
                     feed(&mut view, "MODIFIED", &plain);
@@ -188,11 +188,11 @@ fn a_held_view_does_not_change() {
 fn an_old_page_does_not_undo_watch_events() {
     let mut view = new_view();
     feed(&mut view, "ADDED", &Plain { node: Some("n1".into()), ..sample("p", 5) });
-    view.begin();
+    view.begin_list();
     let body = format!(r#"{{"metadata":{{"resourceVersion":"4"}},"items":[{}]}}"#, sample("p", 4).json());
     let (_, batch) = view.projection().parse_list(body.as_bytes()).expect("a list");
     view.apply(batch);
-    view.finish();
+    view.finish_list();
     assert_eq!(view.get("a", "p").map(|r| r.revision), Some(5));
 }
 
@@ -207,7 +207,7 @@ fn only_changes_of_declared_fields_are_told_and_keys_follow_the_mapping() {
     let label = view.subscribe(Some(&[]), Mapping::Label { name: "app".into() }).expect("declared");
     let slot = view.slots(&["spec.nodeName"]).expect("declared")[0];
     let node = view.subscribe(Some(&["spec.nodeName"]), Mapping::Field { slot }).expect("declared");
-    let take = |view: &mut View| [own, controller, every, label, node].map(|s| view.take(s).join(" "));
+    let take = |view: &mut View| [own, controller, every, label, node].map(|s| view.take_changed_keys(s).join(" "));
 
     feed(&mut view, "ADDED", &sample("p", 1));
     assert_eq!(take(&mut view), ["a/p", "a/rs-o1", "/a", "a/x", ""]);
@@ -226,7 +226,7 @@ fn only_changes_of_declared_fields_are_told_and_keys_follow_the_mapping() {
     assert_eq!(take(&mut view), ["", "a/rs-o1", "/a", "a/x", ""], "who has left is told nothing");
     let anew = view.subscribe(None, Mapping::Itself).expect("declared");
     assert_eq!(
-        (anew, view.take(anew)),
+        (anew, view.take_changed_keys(anew)),
         (own, vec!["a/q".to_owned()]),
         "its place is taken, by one who hears of all there is"
     );
@@ -248,11 +248,14 @@ fn a_change_maps_to_the_objects_that_select_it() {
     let orphans = Mapping::Selected { view: services, slot, map: true, orphans: true };
     let orphans = pods.subscribe(Some(&["metadata.labels"]), orphans).expect("declared");
     feed(&mut pods, "ADDED", &sample("p", 1));
-    assert_eq!((pods.take(all), pods.take(orphans)), (vec!["a/s".to_owned()], vec![]));
+    assert_eq!((pods.take_changed_keys(all), pods.take_changed_keys(orphans)), (vec!["a/s".to_owned()], vec![]));
     feed(&mut pods, "ADDED", &Plain { owner: None, ..sample("q", 2) });
-    assert_eq!((pods.take(all), pods.take(orphans)), (vec!["a/s".to_owned()], vec!["a/s".to_owned()]));
+    assert_eq!(
+        (pods.take_changed_keys(all), pods.take_changed_keys(orphans)),
+        (vec!["a/s".to_owned()], vec!["a/s".to_owned()])
+    );
     feed(&mut pods, "MODIFIED", &Plain { app: "y".into(), ..sample("p", 3) });
-    assert_eq!(pods.take(all), ["a/s"], "who selected the old labels is told");
+    assert_eq!(pods.take_changed_keys(all), ["a/s"], "who selected the old labels is told");
     feed(&mut pods, "ADDED", &Plain { namespace: "b".into(), ..sample("p", 4) });
-    assert!(pods.take(all).is_empty());
+    assert!(pods.take_changed_keys(all).is_empty());
 }

@@ -38,7 +38,7 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// Returns a string key that is equal for equal selections.
-    pub fn identity(&self) -> String {
+    pub fn cache_key(&self) -> String {
         format!(
             "{}\0{}\0{}\0{}\0{}",
             self.namespace.as_deref().unwrap_or("\u{1}"),
@@ -77,7 +77,7 @@ impl<'a> DecodedChange<'a> {
     }
 
     /// The effect of the change on a selection; `None` if it has none.
-    pub fn transition(&self, key: Key<'_>, selection: &Selection) -> Option<Kind> {
+    pub fn event_kind_for(&self, key: Key<'_>, selection: &Selection) -> Option<Kind> {
         let selected = |state: &'a Option<Arc<Record>>, at: usize| {
             let labels = |record| self.labels[at].get_or_init(|| StoredLabels::of(record)).as_ref();
             state.as_deref().is_some_and(|record| selection.matches(key, || labels(record)))
@@ -159,7 +159,7 @@ impl Slot {
 /// all have read it, so an idle class stores nothing. Events that the ring has dropped are removed, and a watcher that
 /// still needs them resumes from the store's history.
 #[derive(Debug)]
-pub(crate) struct Class {
+pub(crate) struct WatcherClass {
     pub selection: Selection,
     log: VecDeque<(u64, Kind)>,
     first: u64,
@@ -183,7 +183,7 @@ enum IndexKey {
     Label(Str, Str),
 }
 
-impl Class {
+impl WatcherClass {
     fn new(selection: Selection, indexed: &[Str]) -> Self {
         let index_key = Self::choose_index(&selection, indexed);
         Self {
@@ -234,7 +234,7 @@ impl Class {
     }
 
     /// Whether the class selects by name or by an indexed field, and so matches few objects.
-    pub fn is_narrow(&self) -> bool {
+    pub fn selects_by_name_or_field(&self) -> bool {
         matches!(self.index_key, IndexKey::Name(_) | IndexKey::Field(..))
     }
 
@@ -317,9 +317,9 @@ impl Class {
 
 /// All classes of a resource, with their indexes.
 #[derive(Debug, Default)]
-pub(crate) struct Classes {
+pub(crate) struct WatcherClasses {
     indexed: Arc<[Str]>,
-    slab: Vec<Option<Box<Class>>>,
+    slab: Vec<Option<Box<WatcherClass>>>,
     free: Vec<u32>,
     by_identity: HashMap<String, u32>,
     all: Vec<u32>,
@@ -329,7 +329,7 @@ pub(crate) struct Classes {
     by_label: HashMap<Str, HashMap<Str, Vec<u32>>>,
 }
 
-impl Classes {
+impl WatcherClasses {
     pub fn new(indexed: Vec<Str>) -> Self {
         Self { by_field: indexed.iter().map(|_| HashMap::new()).collect(), indexed: indexed.into(), ..Self::default() }
     }
@@ -343,7 +343,7 @@ impl Classes {
         self.by_identity.len()
     }
 
-    pub fn get_mut(&mut self, id: u32) -> &mut Class {
+    pub fn get_mut(&mut self, id: u32) -> &mut WatcherClass {
         self.slab[id as usize].as_deref_mut().expect("a watcher's class lives as long as the watcher")
     }
 
@@ -352,17 +352,17 @@ impl Classes {
         self.slab.get_mut(class as usize)?.as_mut()?.slots.get_mut(slot as usize).filter(|slot| slot.taken)
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Class> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut WatcherClass> {
         self.slab.iter_mut().filter_map(Option::as_deref_mut)
     }
 
     /// The class of a selection, which is created if it does not exist yet.
     pub fn find_or_create(&mut self, selection: Selection) -> u32 {
-        let identity = selection.identity();
+        let identity = selection.cache_key();
         if let Some(id) = self.by_identity.get(&identity) {
             return *id;
         }
-        let class = Box::new(Class::new(selection, &self.indexed));
+        let class = Box::new(WatcherClass::new(selection, &self.indexed));
         let index_key = class.index_key.clone();
         let id = match self.free.pop() {
             Some(id) => {
@@ -392,7 +392,7 @@ impl Classes {
         }
         let Some(class) = self.slab[id as usize].take() else { return };
         self.free.push(id);
-        self.by_identity.remove(&class.selection.identity());
+        self.by_identity.remove(&class.selection.cache_key());
         match &class.index_key {
             IndexKey::All => self.all.retain(|one| *one != id),
             IndexKey::Namespace(namespace) => remove_from_index(&mut self.by_namespace, namespace, id),

@@ -13,7 +13,7 @@ pub type EncodeJob = Box<dyn FnOnce() -> Vec<Bytes> + Send>;
 pub type Worker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
 
 /// A job in progress, and then its frames.
-pub(crate) enum Encoding {
+pub(crate) enum EncodeJobState {
     Running(BoxFuture<Option<Vec<Bytes>>>),
     Done(std::vec::IntoIter<Bytes>),
 }
@@ -21,7 +21,7 @@ pub(crate) enum Encoding {
 /// An encoding job failed, and its frames are lost.
 pub(crate) struct EncodeError;
 
-impl Encoding {
+impl EncodeJobState {
     /// The next frame; None after the last one.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, EncodeError>> {
         loop {

@@ -13,13 +13,13 @@ use knarr_store::{Change, KeySpace, Sink, Store};
 use knarr_value::Str;
 use parking_lot::{Mutex, RwLock};
 
-use crate::class::{Classes, Key};
+use crate::class::{Key, WatcherClasses};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::index::Index;
 use crate::occurrences::PositionIndex;
 use crate::replays::ReplayCache;
 use crate::ring::Ring;
-use crate::wheel::Wheel;
+use crate::wheel::TimerWheel;
 use wake_queue::{PendingWake, WakeQueue};
 
 /// Number of attempts to read an index while changes arrive. Each takes some microseconds.
@@ -92,9 +92,9 @@ pub(crate) struct Resource {
 
 pub(crate) struct State {
     pub ring: Ring,
-    pub classes: Classes,
+    pub classes: WatcherClasses,
     pub occurrences: PositionIndex,
-    pub wheel: Wheel,
+    pub wheel: TimerWheel,
     /// The hub's revision when bookmarks were last requested.
     pub bookmarked: Revision,
     index: Option<Index>,
@@ -160,7 +160,7 @@ impl Hub {
         self.shared.wakes.add(wake.into_iter().map(PendingWake::Change));
     }
 
-    /// From now on, indexes the resource's keys by a selectable field, for [`Hub::select`].
+    /// From now on, indexes the resource's keys by a selectable field, for [`Hub::lookup_index`].
     pub fn add_index(&self, resource: ResourceId, field: &str) {
         // Take the write lock to pause dispatching. A change that is stored but not yet dispatched is indexed twice,
         // which is harmless.
@@ -181,7 +181,7 @@ impl Hub {
 
     /// Looks up a value in the field's index. Returns a revision, `at_least` or later, and the sorted keys of the objects
     /// that may match at it; the caller must read and check them. None if the field has no index.
-    pub fn select(
+    pub fn lookup_index(
         &self,
         resource: ResourceId,
         field: &str,
@@ -255,7 +255,7 @@ impl Hub {
         let now = self.shared.now_seconds();
         let mut due = Vec::new();
         let mut unused = Vec::new(); // freed at the end, without a lock that writes wait for
-        self.each_resource(|resource, state, _| {
+        self.for_each_resource(|resource, state, _| {
             unused.extend(resource.replays.take_unused(now));
             state.occurrences.remove_evicted(&state.ring);
             while let Some((second, watchers)) = state.wheel.pop(now) {
@@ -280,18 +280,18 @@ impl Hub {
 
     /// Wakes watchers in batches, so that other requests need not wait for thousands of them. The server runs this as a
     /// single task; without it, all watchers are woken at once.
-    pub async fn pace(&self) {
-        self.shared.wakes.pace().await;
+    pub async fn run_wake_queue(&self) {
+        self.shared.wakes.wake_in_batches().await;
     }
 
     /// Ends every watch. A stream closes after it has sent the events that it has already read.
     pub fn end_watches(&self) {
-        self.each_resource(|_, state, wake| state.classes.iter_mut().for_each(|class| class.expire(wake)));
+        self.for_each_resource(|_, state, wake| state.classes.iter_mut().for_each(|class| class.expire(wake)));
     }
 
     /// Requests a bookmark on each of this user's watches that allows them. It follows any pending events.
     pub fn send_bookmarks(&self, owner: u32) {
-        self.each_resource(|_, state, wake| {
+        self.for_each_resource(|_, state, wake| {
             let slots = state.classes.iter_mut().flat_map(|class| &mut class.slots);
             for slot in slots.filter(|slot| slot.taken && slot.bookmarks && slot.owner == owner) {
                 slot.bookmark_due = true;
@@ -301,7 +301,7 @@ impl Hub {
     }
 
     /// Calls `visit` with each resource's locked state, then wakes the watchers that `visit` collected.
-    fn each_resource(&self, mut visit: impl FnMut(&Arc<Resource>, &mut State, &mut Vec<Waker>)) {
+    fn for_each_resource(&self, mut visit: impl FnMut(&Arc<Resource>, &mut State, &mut Vec<Waker>)) {
         let resources: Vec<_> = self.shared.resources.read().all.iter().flatten().cloned().collect();
         let mut wake = Vec::new();
         for resource in resources {
@@ -351,9 +351,9 @@ impl Resource {
             prefix,
             state: Mutex::new(State {
                 ring: Ring::new(floor),
-                classes: Classes::new(indexed.iter().map(|field| Str::from(*field)).collect()),
+                classes: WatcherClasses::new(indexed.iter().map(|field| Str::from(*field)).collect()),
                 occurrences: PositionIndex::default(),
-                wheel: Wheel::default(),
+                wheel: TimerWheel::default(),
                 bookmarked: floor,
                 index: None,
                 candidates: Vec::new(),
@@ -426,7 +426,7 @@ impl Resource {
         let states = crate::class::DecodedChange::new(&entry);
         for id in candidates.iter() {
             let class = classes.get_mut(*id);
-            if let Some(kind) = states.transition(key, &class.selection) {
+            if let Some(kind) = states.event_kind_for(key, &class.selection) {
                 class.push(position, ring.first_position(), kind, wake);
             }
         }

@@ -21,7 +21,7 @@ use knarr_value::{FieldSelector, LabelSelector, Str};
 use crate::changed_fields::ChangedFields;
 use crate::class::{Selection, Slot};
 use crate::convert::{Conversion, Convert, ConvertedEvent};
-use crate::encoding::{EncodeError, EncodeJob, Encoding, Worker};
+use crate::encoding::{EncodeError, EncodeJob, EncodeJobState, Worker};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::hub::{Hub, Resource, ResourceId, Shared, State};
 
@@ -122,7 +122,7 @@ pub struct Watcher {
     pending: Vec<(Arc<Entry>, Kind)>,
     converting: Option<Box<Conversion>>,
     worker: Option<Worker>,
-    job: Option<Box<Encoding>>,
+    job: Option<Box<EncodeJobState>>,
 }
 
 impl Hub {
@@ -294,7 +294,7 @@ impl Watcher {
     }
 
     fn start_job(&mut self, job: EncodeJob) {
-        self.job = self.worker.as_ref().map(|worker| Box::new(Encoding::Running(worker(job))));
+        self.job = self.worker.as_ref().map(|worker| Box::new(EncodeJobState::Running(worker(job))));
     }
 
     fn encode_bookmark(&mut self, revision: Revision) -> WatchItem {

@@ -7,9 +7,9 @@ pub(crate) type WatcherId = (u32, u32);
 
 /// Watchers by the second of their next bookmark or timeout. Entries can be stale, so callers must check `Slot::next`.
 #[derive(Debug, Default)]
-pub(crate) struct Wheel(BTreeMap<u32, Vec<WatcherId>>);
+pub(crate) struct TimerWheel(BTreeMap<u32, Vec<WatcherId>>);
 
-impl Wheel {
+impl TimerWheel {
     pub fn add(&mut self, second: u32, watcher: WatcherId) {
         self.0.entry(second).or_default().push(watcher);
     }

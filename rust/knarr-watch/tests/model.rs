@@ -306,7 +306,7 @@ fn run(steps: Vec<Step>, ring_bytes_max: usize) {
     }
     for node in 0..3 {
         let revision = world.store.revision(KeySpace::Cluster);
-        let found = world.hub.select(world.resource, "spec.nodeName", &format!("n{node}"), revision);
+        let found = world.hub.lookup_index(world.resource, "spec.nodeName", &format!("n{node}"), revision);
         let wanted = state.iter().filter(|(_, state)| state.1 == node).map(|(key, _)| Bytes::from(name(*key)));
         assert_eq!(found, Some((revision, wanted.collect())));
     }
@@ -496,7 +496,7 @@ fn a_change_does_not_wait_behind_the_bookmarks_of_others() {
     };
     watchers.iter_mut().zip(&counts).for_each(|(watcher, count)| park(watcher, count));
     let woken = || counts.iter().map(|count| count.0.load(Ordering::Relaxed)).sum::<u64>();
-    let mut pace = Box::pin(world.hub.pace());
+    let mut pace = Box::pin(world.hub.run_wake_queue());
     let mut poll = || assert!(pace.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     poll();
 
@@ -540,7 +540,7 @@ impl Clock for Looking {
             && let Some((hub, resource)) = self.at.get()
             && let Some(hub) = hub.upgrade()
         {
-            let found = hub.select(*resource, "spec.nodeName", "n1", Revision(0));
+            let found = hub.lookup_index(*resource, "spec.nodeName", "n1", Revision(0));
             self.found.lock().expect("no panic").push(found.map(|(revision, keys)| (revision, keys.len())));
         }
         Instant(0)

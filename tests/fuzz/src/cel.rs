@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::schema::Decl;
-use knarr_cel::{Access, Decision, Expression, Val, Variable};
+use knarr_cel::{AccessAttributes, Decision, Expression, Val, Variable};
 use knarr_value::{Value, json};
 
 use crate::objects::list;
@@ -56,9 +56,9 @@ fn as_policy(source: &str) {
         request: of("request"),
         namespace_object: of("namespaceObject"),
         params: of("params"),
-        resource: Some(Access::default()),
+        resource: Some(AccessAttributes::default()),
     };
-    let authorize = |_: &Access, verb: &str| Decision { allowed: verb == "get", reason: String::new() };
+    let authorize = |_: &AccessAttributes, verb: &str| Decision { allowed: verb == "get", reason: String::new() };
     Activation::new(&given, variables, COST_MAX, &authorize).evaluate(&expression);
 }
 

@@ -5,16 +5,17 @@ use std::sync::LazyLock;
 
 use knarr_schema::doc::CustomDoc;
 use knarr_schema::ownership::{self, ApplyError, Manager, Schema};
-use knarr_schema::{CompiledKind, Custom, Subresource, patch};
+use knarr_schema::{CompiledKind, CustomKind, Subresource, patch};
 use knarr_value::{Value, json, value};
 
 use crate::objects::{self, NOW, TYPES, VERDICTS, list};
 
 const CUSTOM_DATA: &[u8] = include_bytes!("../../../rust/knarr-cel/testdata/data.json");
 
-static CUSTOM: LazyLock<Custom> = LazyLock::new(|| {
+static CUSTOM: LazyLock<CustomKind> = LazyLock::new(|| {
     let schema = serde_json::from_slice::<serde_json::Value>(CUSTOM_DATA).unwrap()["schema"].take();
-    Custom::build(&CustomDoc { schema, stored: true, served: true, webhook: None }, "v1", &TYPES, false, None).unwrap()
+    CustomKind::build(&CustomDoc { schema, stored: true, served: true, webhook: None }, "v1", &TYPES, false, None)
+        .unwrap()
 });
 
 /// The input is a list of steps in JSON, as in knarr-schema's transcripts: `op`, `manager`, `force`, `body`.

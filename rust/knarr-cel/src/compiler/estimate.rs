@@ -56,7 +56,7 @@ type Path = Vec<PathStep>;
 
 /// The size bounds of the entries of a list or map.
 #[derive(Clone, Copy, Debug)]
-struct EntrySizes {
+struct EntrySizeBounds {
     list: bool,
     keys: Range,
     values: Range,
@@ -66,7 +66,7 @@ struct LocalVariable {
     name: Str,
     path: Path,
     size: Option<Range>,
-    entries: Option<EntrySizes>,
+    entries: Option<EntrySizeBounds>,
 }
 
 struct Estimator<'a> {
@@ -77,7 +77,7 @@ struct Estimator<'a> {
     costs: Vec<Option<Range>>,
     paths: Vec<Path>,
     sizes: Vec<Option<Range>>,
-    entries: Vec<Option<EntrySizes>>,
+    entries: Vec<Option<EntrySizeBounds>>,
 }
 
 /// Estimates the cost of the expression at `root`. `decl` has the size limits of its variables.
@@ -131,7 +131,7 @@ impl Estimator<'_> {
                     cost = cost.plus(self.estimate_cost(element.value));
                     values = values.union(self.estimate_size(element.value));
                 }
-                self.entries[id.index()] = Some(EntrySizes { list: true, keys: Range::exactly(1), values });
+                self.entries[id.index()] = Some(EntrySizeBounds { list: true, keys: Range::exactly(1), values });
                 cost
             }
             Node::Map(entries) => {
@@ -143,7 +143,7 @@ impl Estimator<'_> {
                     keys = keys.union(self.estimate_size(entry.key));
                     values = values.union(self.estimate_size(entry.value));
                 }
-                self.entries[id.index()] = Some(EntrySizes { list: false, keys, values });
+                self.entries[id.index()] = Some(EntrySizeBounds { list: false, keys, values });
                 cost
             }
             Node::Call { function, target, args } => self.estimate_call(id, &function, target, &args),
@@ -222,7 +222,7 @@ impl Estimator<'_> {
         self.known_size(id).unwrap_or(UNKNOWN)
     }
 
-    fn entry_sizes_of(&self, id: Id) -> Option<EntrySizes> {
+    fn entry_sizes_of(&self, id: Id) -> Option<EntrySizeBounds> {
         self.entries[id.index()].or_else(|| match self.ast.node(id) {
             Node::Ident(name) => self.find_local(name).and_then(|local| local.entries),
             _ => None,
@@ -442,9 +442,9 @@ impl Estimator<'_> {
     }
 }
 
-fn union_entries(a: Option<EntrySizes>, b: Option<EntrySizes>) -> Option<EntrySizes> {
+fn union_entries(a: Option<EntrySizeBounds>, b: Option<EntrySizeBounds>) -> Option<EntrySizeBounds> {
     let (a, b) = (a?, b?);
-    Some(EntrySizes { list: a.list, keys: a.keys.union(b.keys), values: a.values.union(b.values) })
+    Some(EntrySizeBounds { list: a.list, keys: a.keys.union(b.keys), values: a.values.union(b.values) })
 }
 
 fn is_scalar(t: &Type) -> bool {

@@ -190,7 +190,7 @@ impl Planner<'_> {
     }
 
     fn plan_call(&mut self, id: Id, function: &str, args: &[Id]) -> PlanResult {
-        let rule = cost::rule_for(self.checked.overloads(id));
+        let rule = cost::select_cost_rule(self.checked.overloads(id));
         Ok(match function {
             "_&&_" => Op::And(self.plan_all(args)?),
             "_||_" => Op::Or(self.plan_all(args)?),
@@ -253,7 +253,7 @@ impl Planner<'_> {
     }
 
     fn plan_function(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
-        let rule = cost::rule_for(self.checked.overloads(id));
+        let rule = cost::select_cost_rule(self.checked.overloads(id));
         Op::Call {
             name: function.into(),
             function: dispatch::find_function(function),

@@ -2,7 +2,7 @@
 
 /// The attributes of an authorization check. If `path` is set, the resource fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessAttributes {
     /// The namespace and name of a service account to check instead of the request's user.
     pub account: Option<(String, String)>,
     pub path: String,
@@ -26,10 +26,10 @@ pub struct Decision {
 #[derive(Clone, Debug)]
 pub enum AuthzValue {
     /// `authorizer`, or the result of `authorizer.serviceAccount()`.
-    Authorizer(Access),
-    Path(Access),
-    Group(Access),
-    Resource(Access),
+    Authorizer(AccessAttributes),
+    Path(AccessAttributes),
+    Group(AccessAttributes),
+    Resource(AccessAttributes),
     Decision(Decision),
     /// The name of a variable that is not available in this evaluation.
     Missing(&'static str),

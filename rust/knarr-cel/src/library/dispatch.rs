@@ -2,7 +2,9 @@
 
 use crate::library::semver::Semver;
 use crate::library::{authz, formats, lists, named_formats, net, numbers, printf, strings, url};
-use crate::runtime::val::{EvalError, LibraryValue, List, Map, OwnedMap, Result, Text, Val, eval_error, no_overload};
+use crate::runtime::val::{
+    EvalError, LibraryValue, List, Map, OwnedMap, Result, Text, Val, eval_error, no_overload_error,
+};
 use knarr_value::Quantity;
 
 /// The implementation of a function. It receives the function's name and all arguments, the target first.
@@ -13,7 +15,7 @@ pub fn find_function(name: &str) -> Function {
     match name {
         "size" => call_size,
         "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
-            |name, args| args.first().map_or_else(no_overload, |value| numbers::convert(name, value))
+            |name, args| args.first().map_or_else(no_overload_error, |value| numbers::convert(name, value))
         }
         "hasValue" | "value" | "first" | "last" | "unwrapOpt" | "optional.unwrap" | "isSorted" | "min" | "max" => {
             lists::call
@@ -49,7 +51,7 @@ pub fn find_function(name: &str) -> Function {
         | "add" | "sub" | "major" | "minor" | "patch" => call_quantity_or_semver,
         "format" => |_, args| match args {
             [Val::Str(text), Val::List(list)] => printf::format(text, &list.iter().collect::<Result<Vec<_>>>()?),
-            _ => no_overload(),
+            _ => no_overload_error(),
         },
         "validate" => call_validate,
         "path" | "group" | "serviceAccount" | "resource" | "subresource" | "namespace" | "name" | "fieldSelector"
@@ -60,7 +62,7 @@ pub fn find_function(name: &str) -> Function {
 }
 
 fn call_size<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    args.first().and_then(Val::size).map_or_else(no_overload, |size| Ok(Val::Int(size as i64)))
+    args.first().and_then(Val::size).map_or_else(no_overload_error, |size| Ok(Val::Int(size as i64)))
 }
 
 fn call_optional<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
@@ -81,11 +83,11 @@ fn call_time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 "getMinutes" => 60_000_000_000,
                 "getSeconds" => 1_000_000_000,
                 "getMilliseconds" => 1_000_000,
-                _ => return no_overload(),
+                _ => return no_overload_error(),
             };
             Ok(Val::Int(nanos / unit))
         }
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -97,7 +99,7 @@ fn call_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         },
         ("isURL", [Val::Str(s)]) => Ok(Val::Bool(url::parse(s).is_ok())),
         (_, [Val::Library(library)]) => {
-            let LibraryValue::Url(url) = &**library else { return no_overload() };
+            let LibraryValue::Url(url) = &**library else { return no_overload_error() };
             Ok(Val::text(match name {
                 "getScheme" => url.scheme.as_str(),
                 "getHost" => &url.host,
@@ -113,7 +115,7 @@ fn call_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 }
             }))
         }
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -121,7 +123,7 @@ fn parse_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>>
     let (text, loosely) = match args {
         [Val::Str(text)] => (text, false),
         [Val::Str(text), Val::Bool(loosely)] => (text, *loosely),
-        _ => return no_overload(),
+        _ => return no_overload_error(),
     };
     let value = if matches!(name, "quantity" | "isQuantity") {
         Quantity::parse(text)
@@ -157,7 +159,7 @@ fn is_integer_quantity(text: &str) -> bool {
 }
 
 fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let Some(Val::Library(library)) = args.first() else { return no_overload() };
+    let Some(Val::Library(library)) = args.first() else { return no_overload_error() };
     let other = args.get(1).and_then(Val::as_library);
     let order = match (&**library, other) {
         (LibraryValue::Quantity(a, _), Some(LibraryValue::Quantity(b, _))) => Some(a.cmp(b)),
@@ -173,7 +175,7 @@ fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> 
     match &**library {
         LibraryValue::Semver(version) => {
             let at = ["major", "minor", "patch"].iter().position(|n| *n == name);
-            at.map_or_else(no_overload, |at| Ok(Val::Int(version.numbers[at] as i64)))
+            at.map_or_else(no_overload_error, |at| Ok(Val::Int(version.numbers[at] as i64)))
         }
         LibraryValue::Quantity(a, is_whole) => {
             let whole = i64::try_from(a.as_nanos() / 1_000_000_000).ok().filter(|_| *is_whole);
@@ -193,10 +195,10 @@ fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> 
                 },
                 ("add", Some((b, _))) => Val::library(LibraryValue::Quantity(a.add(&b), stays_whole)),
                 ("sub", Some((b, _))) => Val::library(LibraryValue::Quantity(a.sub(&b), stays_whole)),
-                _ => return no_overload(),
+                _ => return no_overload_error(),
             })
         }
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -205,13 +207,13 @@ fn call_named_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let value = |name: &'static str| Val::library(LibraryValue::Format(name));
     match args {
         [Val::Str(wanted)] => Ok(Val::Optional(find(wanted).map(|(name, _)| value(name).into()))),
-        _ => find(&name["format.".len()..]).map_or_else(no_overload, |(name, _)| Ok(value(name))),
+        _ => find(&name["format.".len()..]).map_or_else(no_overload_error, |(name, _)| Ok(value(name))),
     }
 }
 
 fn call_validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let [Val::Library(library), Val::Str(text)] = args else { return no_overload() };
-    let LibraryValue::Format(name) = &**library else { return no_overload() };
+    let [Val::Library(library), Val::Str(text)] = args else { return no_overload_error() };
+    let LibraryValue::Format(name) = &**library else { return no_overload_error() };
     let messages = named_formats::validate(name, text);
     if messages.is_empty() {
         return Ok(Val::Optional(None));

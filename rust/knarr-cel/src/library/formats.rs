@@ -5,13 +5,13 @@ use knarr_value::time::Timestamp;
 
 /// A timestamp and its original UTC offset in seconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Time {
+pub struct TimeWithOffset {
     pub utc: Timestamp,
     pub offset: i32,
 }
 
 /// Parses an RFC 3339 time and keeps its UTC offset.
-pub fn parse_time(text: &str) -> Option<Time> {
+pub fn parse_time(text: &str) -> Option<TimeWithOffset> {
     let utc = Timestamp::parse(text).ok()?;
     let offset = match text.len().checked_sub(6).map(|at| text.split_at(at).1.as_bytes()) {
         Some([sign @ (b'+' | b'-'), h, hh, b':', m, mm]) => {
@@ -20,11 +20,11 @@ pub fn parse_time(text: &str) -> Option<Time> {
         }
         _ => 0,
     };
-    Some(Time { utc, offset })
+    Some(TimeWithOffset { utc, offset })
 }
 
 /// Formats a time with its original UTC offset, without trailing zeros in the fraction.
-pub fn format_rfc3339(time: &Time) -> String {
+pub fn format_rfc3339(time: &TimeWithOffset) -> String {
     let local = Timestamp { seconds: time.utc.seconds + i64::from(time.offset), nanos: 0 }.rfc3339();
     let mut text = local.trim_end_matches('Z').to_owned();
     if time.utc.nanos > 0 {
@@ -81,7 +81,7 @@ pub fn decode_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns one component of a time in a time zone, as in `getHours('Europe/Berlin')`.
-pub fn time_component(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
+pub fn time_component(function: &str, time: &TimeWithOffset, zone: Option<&str>) -> Result<i64> {
     let offset = match zone {
         None => 0,
         Some(zone) => zone_offset(zone, time.utc.seconds)?,

@@ -2,7 +2,7 @@
 
 use crate::library::numbers;
 use crate::runtime::equal;
-use crate::runtime::val::{List, OwnedMap, Result, Val, eval_error, no_overload};
+use crate::runtime::val::{List, OwnedMap, Result, Val, eval_error, no_overload_error};
 use std::cmp::Ordering;
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
@@ -21,15 +21,15 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 }
                 Ok(Val::Bool(false))
             }
-            _ => no_overload(),
+            _ => no_overload_error(),
         },
         [Val::Optional(value)] => match (function, value) {
             ("hasValue", _) => Ok(Val::Bool(value.is_some())),
             ("value", Some(value)) => Ok(Val::clone(value)),
             ("value", None) => eval_error("optional.none() dereference"),
-            _ => no_overload(),
+            _ => no_overload_error(),
         },
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -99,7 +99,7 @@ fn call_list_method<'a>(function: &str, list: &List<'a>) -> Result<Val<'a>> {
             }
             best.map_or_else(|| eval_error(format!("{function} called on empty list")), Ok)
         }
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 

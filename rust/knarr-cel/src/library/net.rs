@@ -1,6 +1,6 @@
 //! IP addresses and networks, with the errors of Go's `net/netip`.
 
-use crate::runtime::val::{EvalError, LibraryValue, Result, Val, eval_error, no_overload};
+use crate::runtime::val::{EvalError, LibraryValue, Result, Val, eval_error, no_overload_error};
 use knarr_value::quote;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -194,7 +194,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("isCIDR", [Val::Str(s)]) => return Ok(Val::Bool(parse_cidr(s).is_ok())),
         _ => {}
     }
-    let Some(Val::Library(library)) = args.first() else { return no_overload() };
+    let Some(Val::Library(library)) = args.first() else { return no_overload_error() };
     match &**library {
         LibraryValue::Ip(ip) => call_ip_method(function, ip),
         LibraryValue::Cidr(network, bits) => match (function, args.get(1)) {
@@ -205,7 +205,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 let other = match (other, other.as_library()) {
                     (Val::Str(s), _) => parse_ip(s)?,
                     (_, Some(LibraryValue::Ip(other))) => *other,
-                    _ => return no_overload(),
+                    _ => return no_overload_error(),
                 };
                 Ok(Val::Bool(
                     clear_host_bits(&other, (*bits).min(address_bits(&other))) == clear_host_bits(network, *bits),
@@ -215,14 +215,14 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 let (other, length) = match (other, other.as_library()) {
                     (Val::Str(s), _) => parse_cidr(s)?,
                     (_, Some(LibraryValue::Cidr(other, length))) => (*other, *length),
-                    _ => return no_overload(),
+                    _ => return no_overload_error(),
                 };
                 let inside = length >= *bits && address_bits(&other) == address_bits(network);
                 Ok(Val::Bool(inside && clear_host_bits(&other, *bits) == clear_host_bits(network, *bits)))
             }
-            _ => no_overload(),
+            _ => no_overload_error(),
         },
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -245,7 +245,7 @@ fn call_ip_method<'a>(function: &str, ip: &IpAddr) -> Result<Val<'a>> {
             let broadcast = *ip == IpAddr::V4(Ipv4Addr::BROADCAST);
             !(broadcast || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || local)
         }
-        _ => return no_overload(),
+        _ => return no_overload_error(),
     }))
 }
 

@@ -2,7 +2,7 @@
 
 use crate::library::formats;
 use crate::runtime::equal;
-use crate::runtime::val::{EvalError, LibraryValue, Result, Text, Time, Val, eval_error, no_overload};
+use crate::runtime::val::{EvalError, LibraryValue, Result, Text, TimeWithOffset, Val, eval_error, no_overload_error};
 use knarr_value::time::Timestamp;
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ fn checked_duration(value: Option<i64>) -> Result<Val<'static>> {
     value.map_or_else(|| eval_error("duration overflow"), |d| Ok(Val::Duration(d)))
 }
 
-fn add_nanos(time: &Time, by: i128) -> Result<Val<'static>> {
+fn add_nanos(time: &TimeWithOffset, by: i128) -> Result<Val<'static>> {
     let nanos = i128::from(time.utc.seconds) * i128::from(NANOS_PER_SECOND) + i128::from(time.utc.nanos) + by;
     let seconds = i64::try_from(nanos.div_euclid(NANOS_PER_SECOND.into())).ok().filter(|s| UNIX_TIME_RANGE.contains(s));
     let Some(seconds) = seconds else { return eval_error("timestamp overflow") };
     let utc = Timestamp { seconds, nanos: nanos.rem_euclid(NANOS_PER_SECOND.into()) as u32 };
-    Ok(Val::Time(Time { utc, offset: time.offset }))
+    Ok(Val::Time(TimeWithOffset { utc, offset: time.offset }))
 }
 
 pub fn add<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
@@ -41,7 +41,7 @@ pub fn add<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
         (Val::List(a), Val::List(b)) => equal::concat_lists(a, b).map(Val::List),
         (Val::Duration(a), Val::Duration(b)) => checked_duration(a.checked_add(*b)),
         (Val::Time(t), Val::Duration(d)) | (Val::Duration(d), Val::Time(t)) => add_nanos(t, (*d).into()),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -57,7 +57,7 @@ pub fn subtract<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
             let nanos = seconds * i128::from(NANOS_PER_SECOND) + i128::from(a.utc.nanos) - i128::from(b.utc.nanos);
             checked_duration(i64::try_from(nanos).ok())
         }
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -66,7 +66,7 @@ pub fn multiply<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
         (Val::Int(a), Val::Int(b)) => checked_int(a.checked_mul(*b)),
         (Val::Uint(a), Val::Uint(b)) => checked_uint(a.checked_mul(*b)),
         (Val::Double(a), Val::Double(b)) => Ok(Val::Double(a * b)),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -76,7 +76,7 @@ pub fn divide<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
         (Val::Int(a), Val::Int(b)) => checked_int(a.checked_div(*b)),
         (Val::Uint(a), Val::Uint(b)) => checked_uint(a.checked_div(*b)),
         (Val::Double(a), Val::Double(b)) => Ok(Val::Double(a / b)),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -85,7 +85,7 @@ pub fn modulo<'a>(a: &Val<'a>, b: &Val<'a>) -> Result<Val<'a>> {
         (Val::Int(_), Val::Int(0)) | (Val::Uint(_), Val::Uint(0)) => eval_error("modulus by zero"),
         (Val::Int(a), Val::Int(b)) => checked_int(a.checked_rem(*b)),
         (Val::Uint(a), Val::Uint(b)) => checked_uint(a.checked_rem(*b)),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -94,7 +94,7 @@ pub fn negate<'a>(a: &Val<'a>) -> Result<Val<'a>> {
         Val::Int(a) => checked_int(a.checked_neg()),
         Val::Double(a) => Ok(Val::Double(-a)),
         Val::Duration(a) => checked_duration(a.checked_neg()),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }
 
@@ -137,7 +137,7 @@ pub fn convert<'a>(to: &str, value: &Val<'a>) -> Result<Val<'a>> {
         ("uint", Val::Str(s)) => s.parse().ok().map(Val::Uint),
         ("duration", Val::Str(s)) => knarr_value::duration::parse(s).ok().map(Val::Duration),
         ("timestamp", Val::Int(i)) if UNIX_TIME_RANGE.contains(i) => {
-            Some(Val::Time(Time { utc: Timestamp { seconds: *i, nanos: 0 }, offset: 0 }))
+            Some(Val::Time(TimeWithOffset { utc: Timestamp { seconds: *i, nanos: 0 }, offset: 0 }))
         }
         ("timestamp", Val::Int(_)) => return eval_error("timestamp overflow"),
         ("timestamp", Val::Str(s)) => formats::parse_time(s).map(Val::Time),

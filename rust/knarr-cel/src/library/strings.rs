@@ -1,14 +1,14 @@
 //! Functions of strings. Positions are counted in characters.
 
 use crate::runtime::memory::check_string_size;
-use crate::runtime::val::{List, Result, Val, eval_error, no_overload};
+use crate::runtime::val::{List, Result, Val, eval_error, no_overload_error};
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Str(s)) = args.first() else {
         return match (function, args) {
             ("join", [Val::List(list)]) => join(list, ""),
             ("join", [Val::List(list), Val::Str(separator)]) => join(list, separator),
-            _ => no_overload(),
+            _ => no_overload_error(),
         };
     };
     Ok(match (function, &args[1..]) {
@@ -47,7 +47,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("split", [Val::Str(separator)]) => split(s, separator, -1),
         ("split", [Val::Str(separator), Val::Int(n)]) => split(s, separator, *n),
         ("strings.quote", []) => Val::text(quote(s)),
-        _ => return no_overload(),
+        _ => return no_overload_error(),
     })
 }
 

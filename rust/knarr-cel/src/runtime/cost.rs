@@ -12,7 +12,7 @@ fn selector_cost(size: u64) -> u64 {
 }
 
 /// Chooses the cost rule of a call. If the rule depends on the overload and several match, the call costs one unit.
-pub fn rule_for(overloads: &[&Overload]) -> CostRule {
+pub fn select_cost_rule(overloads: &[&Overload]) -> CostRule {
     match overloads {
         [one] => one.rule,
         [first, ..]

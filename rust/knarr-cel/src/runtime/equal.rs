@@ -1,7 +1,7 @@
 //! Equality, order and membership.
 
 use crate::runtime::val::{
-    LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload, scalars_equal,
+    LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload_error, scalars_equal,
 };
 use crate::schema::{Kind, ListType};
 use hashbrown::HashTable;
@@ -19,7 +19,7 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
         (Val::Time(a), Val::Time(b)) => a.utc == b.utc,
         (Val::List(a), Val::List(b)) => equal_lists(a, b)?,
         (Val::Map(a), Val::Map(b)) => equal_maps(a, b)?,
-        (a, _) if a.is_schema_typed() => return no_overload(),
+        (a, _) if a.is_schema_typed() => return no_overload_error(),
         (Val::Optional(a), Val::Optional(b)) => match (a, b) {
             (Some(a), Some(b)) => equal(a, b)?,
             _ => a.is_none() && b.is_none(),
@@ -31,9 +31,9 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
             (LibraryValue::Quantity(a, _), LibraryValue::Quantity(b, _)) => a == b,
             (LibraryValue::Semver(a), LibraryValue::Semver(b)) => a.cmp(b) == Ordering::Equal,
             (LibraryValue::Format(a), LibraryValue::Format(b)) => a == b,
-            _ => return no_overload(),
+            _ => return no_overload_error(),
         },
-        (Val::Library(_), _) => return no_overload(),
+        (Val::Library(_), _) => return no_overload_error(),
         (Val::Json(a), Val::Json(b)) => a == b,
         (Val::Variables, Val::Variables) => true,
         _ => scalars_equal(a, b),
@@ -228,7 +228,7 @@ pub fn compare(a: &Val<'_>, b: &Val<'_>) -> Result<Ordering> {
         _ => match compare_numbers(a, b) {
             Some(order) => order,
             None if is_number(a) && is_number(b) => return eval_error("NaN values cannot be ordered"),
-            None => return no_overload(),
+            None => return no_overload_error(),
         },
     })
 }

@@ -17,6 +17,6 @@ pub fn eval_error<T>(message: impl Into<Cow<'static, str>>) -> Result<T> {
     Err(EvalError::Error(message.into()))
 }
 
-pub fn no_overload<T>() -> Result<T> {
+pub fn no_overload_error<T>() -> Result<T> {
     eval_error("no such overload")
 }

@@ -12,7 +12,7 @@ use crate::runtime::cost::call_cost;
 use crate::runtime::equal;
 use crate::runtime::host::Host;
 use crate::runtime::memory::MemoryUsage;
-use crate::runtime::val::{EvalError, LibraryValue, OwnedMap, Result, Val, eval_error, no_overload};
+use crate::runtime::val::{EvalError, LibraryValue, OwnedMap, Result, Val, eval_error, no_overload_error};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use knarr_value::pattern::compile;
@@ -178,7 +178,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 let found = match of {
                     Val::List(list) => equal::contains(list, value),
                     Val::Map(map) => map.find_key(value).map(|found| found.is_some()),
-                    _ => no_overload(),
+                    _ => no_overload_error(),
                 };
                 found.map(Val::Bool)
             }),
@@ -211,7 +211,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 let values = self.eval_args(std::slice::from_ref(list), true)?;
                 let result = check_overloads("sum", guard, &values).and_then(|()| match &values[..] {
                     [Val::List(list)] => lists::sum(list, of),
-                    _ => no_overload(),
+                    _ => no_overload_error(),
                 });
                 self.charge_call(CostRule::Traverse, &values, result)
             }
@@ -349,7 +349,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             match self.eval(term) {
                 Ok(Val::Bool(b)) if b == decisive => return Ok(Val::Bool(b)),
                 Ok(Val::Bool(_)) => {}
-                Ok(_) => first_error = first_error.or(no_overload::<()>().err()),
+                Ok(_) => first_error = first_error.or(no_overload_error::<()>().err()),
                 Err(EvalError::Limit) => return Err(EvalError::Limit),
                 Err(fault) => first_error = first_error.or(Some(fault)),
             }
@@ -358,7 +358,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     }
 
     fn eval_regex(&mut self, name: &str, args: &[Val<'a>], constant: Option<&Regex>) -> Result<Val<'a>> {
-        let [Val::Str(text), Val::Str(pattern), rest @ ..] = args else { return no_overload() };
+        let [Val::Str(text), Val::Str(pattern), rest @ ..] = args else { return no_overload_error() };
         let regex = match constant {
             Some(regex) => regex,
             None => {
@@ -398,7 +398,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 self.charge(1)?;
                 return Ok(Val::Optional(None));
             }
-            _ => return no_overload(),
+            _ => return no_overload_error(),
         };
         self.charge(if used { target_cost + 1 } else { 0 })?;
         self.variables.push(Val::clone(&value));
@@ -432,6 +432,6 @@ fn check_overloads(name: &str, guard: &[&Overload], args: &[Val<'_>]) -> Result<
 fn to_bool(value: Val<'_>) -> Result<bool> {
     match value {
         Val::Bool(b) => Ok(b),
-        _ => no_overload(),
+        _ => no_overload_error(),
     }
 }

@@ -3,8 +3,8 @@
 
 use crate::compiler::types::Type;
 use crate::library::formats;
-pub use crate::library::formats::Time;
-pub use crate::runtime::error::{EvalError, Result, eval_error, no_overload};
+pub use crate::library::formats::TimeWithOffset;
+pub use crate::runtime::error::{EvalError, Result, eval_error, no_overload_error};
 use crate::schema::{DYNAMIC, Decl, Kind, ListType};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -26,7 +26,7 @@ pub enum Val<'a> {
     Bytes(Arc<[u8]>),
     /// A duration in nanoseconds.
     Duration(i64),
-    Time(Time),
+    Time(TimeWithOffset),
     List(List<'a>),
     Map(Map<'a>),
     Optional(Option<Arc<Val<'a>>>),
@@ -104,7 +104,7 @@ impl<'a> Val<'a> {
             (Kind::List(..), Value::List(items)) => Val::List(List::Json(items, decl)),
             (Kind::Map(_) | Kind::Object(_), Value::Map(map)) => Val::Map(Map::Json(map, decl)),
             (Kind::Bytes | Kind::Duration | Kind::Date | Kind::DateTime, Value::Str(s)) => {
-                return parse_formatted(s, &decl.kind);
+                return parse_string_by_format(s, &decl.kind);
             }
             (Kind::IntOrString, _) => {
                 return eval_error("invalid data, expected XIntOrString value to be either a string or integer");
@@ -211,7 +211,7 @@ impl<'a> Val<'a> {
 }
 
 /// Parses a string according to its schema format.
-fn parse_formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
+fn parse_string_by_format<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
     let (value, name) = match kind {
         Kind::Bytes => (formats::decode_base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
         Kind::Duration => (formats::parse_duration(text).map(Val::Duration), "duration"),
@@ -366,7 +366,7 @@ impl<'a> Map<'a> {
         match (self, key) {
             (_, Val::Str(s)) => self.find(s),
             (Map::Json(_, decl), _) if matches!(decl.kind, Kind::Dynamic) => Ok(None),
-            (Map::Json(..), _) => no_overload(),
+            (Map::Json(..), _) => no_overload_error(),
             (Map::Owned(map), _) => Ok(map.find(key).cloned()),
         }
     }

@@ -13,11 +13,11 @@ pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: 
     let expanded = match (function, args.len()) {
         ("optMap" | "optFlatMap", 2) => expand_optional(ast, at, function, target, args[0], args[1]),
         ("all" | "exists" | "exists_one" | "map" | "filter", 2) | ("map", 3) => {
-            expand_one_variable(ast, at, function, target, args[0], args)
+            expand_one_variable_macro(ast, at, function, target, args[0], args)
         }
         ("all" | "exists" | "exists_one" | "existsOne", 3)
         | ("transformList" | "transformMap" | "transformMapEntry", 3 | 4) => {
-            expand_two_variables(ast, at, function, target, args)
+            expand_two_variable_macro(ast, at, function, target, args)
         }
         _ => return None,
     };
@@ -43,7 +43,14 @@ fn variable_name(ast: &Ast, arg: Id, otherwise: &str) -> Result<Str, Issue> {
 }
 
 /// Expands a macro with one variable: a list's element or a map's key.
-fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first: Id, args: &[Id]) -> Result<Id, Issue> {
+fn expand_one_variable_macro(
+    ast: &mut Ast,
+    at: u32,
+    function: &str,
+    range: Id,
+    first: Id,
+    args: &[Id],
+) -> Result<Id, Issue> {
     let otherwise = if matches!(function, "map" | "filter") {
         "argument is not an identifier"
     } else {
@@ -62,7 +69,7 @@ fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first:
 }
 
 /// Expands a macro with two variables: index and element, or key and value.
-fn expand_two_variables(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
+fn expand_two_variable_macro(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
     let first = variable_name(ast, args[0], "argument must be a simple name")?;
     let second = variable_name(ast, args[1], "argument must be a simple name")?;
     if first == second {

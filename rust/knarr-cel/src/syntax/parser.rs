@@ -260,7 +260,7 @@ impl Parser<'_> {
                     let function = if p.consume_symbol("?").is_some() { "_[?_]" } else { "_[_]" };
                     let index = if starts_expression(p.peek()) { p.parse_expr()? } else { p.recover_expression(true)? };
                     p.expect("]")?;
-                    operand = p.call_or_macro(at, function, None, vec![operand, index]);
+                    operand = p.build_call_or_expand_macro(at, function, None, vec![operand, index]);
                 } else {
                     return Ok(operand);
                 }
@@ -289,7 +289,7 @@ impl Parser<'_> {
         }
         if let Some(open) = self.consume_symbol("(") {
             let args = self.parse_args()?;
-            return Ok(self.call_or_macro(open, &name, Some(operand), args));
+            return Ok(self.build_call_or_expand_macro(open, &name, Some(operand), args));
         }
         Ok(self.ast.add(at, Node::Select { operand, field: name.into(), test: false }))
     }
@@ -309,7 +309,7 @@ impl Parser<'_> {
         }
     }
 
-    fn call_or_macro(&mut self, at: u32, function: &str, target: Option<Id>, args: Vec<Id>) -> Id {
+    fn build_call_or_expand_macro(&mut self, at: u32, function: &str, target: Option<Id>, args: Vec<Id>) -> Id {
         match macros::expand(&mut self.ast, at, function, target, &args) {
             Some(Ok(id)) => id,
             Some(Err(issue)) => {
@@ -404,7 +404,7 @@ impl Parser<'_> {
         let name = format!("{dot}{name}");
         if let Some(open) = self.consume_symbol("(") {
             let args = self.parse_args()?;
-            return Ok(self.call_or_macro(open, &name, None, args));
+            return Ok(self.build_call_or_expand_macro(open, &name, None, args));
         }
         Ok(self.ast.add(token.start as u32, Node::Ident(name.into())))
     }

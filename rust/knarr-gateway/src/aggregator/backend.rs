@@ -30,7 +30,7 @@ const POOLED_MAX: usize = 16;
 struct Connection {
     address: Address,
     /// Ready again once the last response has been read.
-    sender: SendRequest<outbound::Outgoing>,
+    sender: SendRequest<outbound::OutgoingBody>,
     last_used: Instant,
 }
 
@@ -79,7 +79,7 @@ impl Backend {
         let host = HeaderValue::from_str(&address.to_string()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(HOST, host);
         // Only repeatable requests use the pool, because the server may close a pooled connection at any time.
-        let reuses = verify && is_repeatable(&request);
+        let reuses = verify && is_retryable(&request);
         let (head, body) = request.into_parts();
         if reuses && let Some(mut sender) = self.take_pooled(&address) {
             let request = Request::from_parts(head.clone(), outbound::full_body(Bytes::new()));
@@ -106,7 +106,7 @@ impl Backend {
         self.pool.lock().clear();
     }
 
-    fn take_pooled(&self, address: &Address) -> Option<SendRequest<outbound::Outgoing>> {
+    fn take_pooled(&self, address: &Address) -> Option<SendRequest<outbound::OutgoingBody>> {
         let mut pool = self.pool.lock();
         pool.retain(|connection| connection.last_used.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = pool.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
@@ -114,7 +114,7 @@ impl Backend {
     }
 
     /// Pools a connection. A full pool drops its oldest connection, which most likely carries a watch.
-    fn return_to_pool(&self, address: Address, sender: SendRequest<outbound::Outgoing>) {
+    fn return_to_pool(&self, address: Address, sender: SendRequest<outbound::OutgoingBody>) {
         let mut pool = self.pool.lock();
         if pool.len() >= POOLED_MAX {
             pool.remove(0);
@@ -124,7 +124,7 @@ impl Backend {
 }
 
 /// Whether the request is safe to retry if its connection turns out to be closed.
-fn is_repeatable(request: &Request<Upload>) -> bool {
+fn is_retryable(request: &Request<Upload>) -> bool {
     request.method() == Method::GET
         && request.body().size() == Some(0)
         && upgrade::requested_protocol(request.headers()).is_none()

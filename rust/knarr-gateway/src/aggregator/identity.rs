@@ -19,11 +19,13 @@ pub fn add_user_headers(headers: &mut HeaderMap, user: &User) -> Result<(), Stat
         add("X-Remote-Uid", &user.uid)?;
     }
     user.groups.iter().try_for_each(|group| add("X-Remote-Group", group))?;
-    user.extra.iter().try_for_each(|(key, values)| values.iter().try_for_each(|value| add(&extra_header(key), value)))
+    user.extra
+        .iter()
+        .try_for_each(|(key, values)| values.iter().try_for_each(|value| add(&extra_header_name(key), value)))
 }
 
 /// Percent-encodes a key into a header name. Capitals are encoded too, because the server lowercases the name.
-fn extra_header(key: &str) -> String {
+fn extra_header_name(key: &str) -> String {
     let mut name = "X-Remote-Extra-".to_owned();
     for byte in key.bytes() {
         if byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-._".contains(&byte) {
@@ -42,7 +44,7 @@ mod tests {
 
     #[test]
     fn keys_of_extras_are_percent_encoded() {
-        assert_eq!(extra_header("example.com/Team 1%"), "X-Remote-Extra-example.com%2F%54eam%201%25");
+        assert_eq!(extra_header_name("example.com/Team 1%"), "X-Remote-Extra-example.com%2F%54eam%201%25");
     }
 
     #[test]

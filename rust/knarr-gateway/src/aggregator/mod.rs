@@ -36,7 +36,7 @@ use crate::wire::upload::Upload;
 pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";
 const PREFIX_END: &[u8] = b"apiregistration.k8s.io/apiservices0";
 /// The user as which this server fetches discovery and OpenAPI documents.
-const OWN_USER: &str = "system:kube-aggregator";
+const AGGREGATOR_USER: &str = "system:kube-aggregator";
 /// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
@@ -116,7 +116,7 @@ impl Aggregator {
     ) -> BorrowedFuture<'a, Result<Document, String>> {
         Box::pin(async move {
             let backend = self.find(group, version).ok_or_else(|| format!("no APIService for {group}/{version}"))?;
-            let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
+            let user = User { name: AGGREGATOR_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
             identity::add_user_headers(&mut headers, &user).map_err(|status| status.message)?;

@@ -9,7 +9,7 @@ pub(super) const BYTES_MAX: usize = 8 << 20;
 /// A JSON or protobuf body names its kind within this many leading bytes.
 const KIND_BYTES_MAX: usize = 32;
 
-fn type_of(types: &TypeTable, api_version: &str, kind: &str) -> Option<TypeId> {
+fn find_type_id(types: &TypeTable, api_version: &str, kind: &str) -> Option<TypeId> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     types.kind(group, version, kind).or_else(|| {
         let is_meta = matches!(group, "" | "meta.k8s.io");
@@ -26,7 +26,7 @@ fn with_kind(api_version: &str, kind: &str, object: Value) -> Value {
 }
 
 pub(super) fn without_unknown_fields(types: &TypeTable, api_version: &str, kind: &str, object: &Value) -> Value {
-    let decoded = type_of(types, api_version, kind)
+    let decoded = find_type_id(types, api_version, kind)
         .and_then(|id| knarr_schema::decode::decode(types, id, kind, object.clone()).ok());
     with_kind(api_version, kind, decoded.map_or_else(|| object.clone(), |decoded| decoded.value))
 }
@@ -46,7 +46,7 @@ pub(super) fn decode(types: &TypeTable, content_type: &str, body: &[u8]) -> Opti
         "application/yaml" => yaml::parse_all(body).ok()?.into_iter().next()?.value,
         "application/vnd.kubernetes.protobuf" => {
             let wrapped = protobuf::unwrap(body).ok()?;
-            let id = type_of(types, wrapped.api_version, wrapped.kind)?;
+            let id = find_type_id(types, wrapped.api_version, wrapped.kind)?;
             with_kind(wrapped.api_version, wrapped.kind, protobuf::decode(types, id, wrapped.raw).ok()?)
         }
         _ => return None,
@@ -55,7 +55,7 @@ pub(super) fn decode(types: &TypeTable, content_type: &str, body: &[u8]) -> Opti
 }
 
 /// Builds an event's `responseStatus`. Returns None if the response is not a Status.
-pub(super) fn status_of(response: &Value, code: u16) -> Option<Vec<u8>> {
+pub(super) fn encode_response_status(response: &Value, code: u16) -> Option<Vec<u8>> {
     if (response.str_at(&["kind"]), response.str_at(&["apiVersion"])) != ("Status", "v1") {
         return None;
     }

@@ -32,7 +32,7 @@ use knarr_value::types::TypeTable;
 use crate::audit::ids::RequestIds;
 use crate::authz::access;
 use crate::limits::clients::is_control_plane;
-use crate::limits::shares::share_holder;
+use crate::limits::shares::tenant_key;
 use crate::metrics::write_header;
 use crate::request_info::RequestInfo;
 use crate::route;
@@ -80,7 +80,7 @@ pub async fn run_audited(trail: Option<Arc<Trail>>, work: impl Future<Output = R
 }
 
 /// A policy and its backends.
-pub struct Audit {
+pub struct Auditor {
     policy: Policy,
     queues: Vec<Arc<Queue>>,
     authorizer: Arc<Authorizer>,
@@ -90,14 +90,14 @@ pub struct Audit {
     hasher: RandomState,
 }
 
-impl Audit {
+impl Auditor {
     /// Returns the tenant that an event is charged to. For components and nodes that is the target's namespace.
     /// Otherwise it is the user, who could name any namespace in a forbidden request.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
         let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
         self.hasher.hash_one(match *target {
             Target::Resource { namespace, .. } if user.is_some_and(is_system) => ("namespace", namespace),
-            _ => ("user", user.map_or("", |user| share_holder(&user.name))),
+            _ => ("user", user.map_or("", |user| tenant_key(&user.name))),
         })
     }
 
@@ -116,7 +116,7 @@ impl Audit {
         allowed: bool,
     ) -> Option<Arc<Trail>> {
         let settings = self.policy.settings_for(Some(user), attributes)?;
-        let (id, uri) = (self.ids.next(), path_of(&attributes.target, version));
+        let (id, uri) = (self.ids.next(), url_path_of(&attributes.target, version));
         let origin = Origin { id: id.as_bytes(), uri: &uri, verb: attributes.verb, headers: None, address: None };
         let trail = Trail::begin(self, settings, self.clock.wall(), &origin, Some(user), (attributes, version), false);
         trail.record_authorization(user, attributes, if allowed { Verdict::Allow } else { Verdict::Forbid });
@@ -136,7 +136,7 @@ impl Audit {
 }
 
 /// The URL path that a client would use for this target.
-fn path_of(target: &Target<'_>, version: &str) -> String {
+fn url_path_of(target: &Target<'_>, version: &str) -> String {
     let (group, resource, subresource, namespace, name) = match *target {
         Target::Path(path) => return path.to_owned(),
         Target::Resource { group, resource, subresource, namespace, name, .. } => {
@@ -164,7 +164,7 @@ fn normalized_path(info: &RequestInfo<'_>) -> Option<String> {
 /// An HTTP request before authentication. If the client disconnects first, the request is audited without a user.
 pub(crate) struct PendingRequest<'a> {
     /// The auditor and the arrival time. None if auditing is off or the trail has already begun.
-    audit: Option<(&'a Arc<Audit>, WallTime)>,
+    audit: Option<(&'a Arc<Auditor>, WallTime)>,
     id: &'a [u8],
     parts: &'a Parts,
     info: &'a RequestInfo<'a>,
@@ -173,7 +173,7 @@ pub(crate) struct PendingRequest<'a> {
 
 impl<'a> PendingRequest<'a> {
     pub fn new(
-        audit: Option<&'a Arc<Audit>>,
+        audit: Option<&'a Arc<Auditor>>,
         id: &'a [u8],
         parts: &'a Parts,
         info: &'a RequestInfo<'a>,

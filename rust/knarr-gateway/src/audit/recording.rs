@@ -11,15 +11,15 @@ use knarr_value::Value;
 
 use crate::audit::policy::Policy;
 use crate::audit::queue::Queue;
-use crate::audit::{Audit, Trail, with_trail};
+use crate::audit::{Auditor, Trail, with_trail};
 use crate::conn::connections::StreamGuard;
 use crate::gateway::Gateway;
 use crate::wire::reply::Reply;
 
 impl Gateway {
     /// Audits all requests from now on. Returns None if auditing was already started.
-    pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
-        let audit = Arc::new(Audit {
+    pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Auditor>> {
+        let audit = Arc::new(Auditor {
             policy,
             queues,
             authorizer: self.authorizer.clone(),
@@ -39,7 +39,7 @@ impl Gateway {
         let code = response.status().as_u16();
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
         let large = response.body().with_chunks(|chunks| {
-            if trail.records_response() && chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > INLINE_BYTES_MAX {
+            if trail.logs_response_body() && chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > INLINE_BYTES_MAX {
                 return Some(chunks.to_vec());
             }
             trail.record_response(code, content_type, chunks);
@@ -54,7 +54,7 @@ impl Gateway {
 
     /// Binds pods for a user who may do that in every namespace. Each binding is audited as a request of its own.
     pub fn bind_pods(&self, term: Term, user: &Arc<User>, bindings: Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> {
-        let bind = |bindings| self.machinery.create_many(term, ("", "pods"), "binding", user, bindings);
+        let bind = |bindings| self.machinery.create_subresources(term, ("", "pods"), "binding", user, bindings);
         let Some(audit) = self.audit.get() else { return bind(bindings) };
         let audited = |binding: Value| {
             let target = Target::Resource {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::event::{self, ObjectRef, Origin};
 use super::policy::{AuditSettings, Level, Stage};
 use super::queue::TenantId;
-use super::{Audit, bodies};
+use super::{Auditor, bodies};
 
 const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
@@ -57,7 +57,7 @@ struct EventDetails {
 }
 
 pub struct Trail {
-    audit: Arc<Audit>,
+    audit: Arc<Auditor>,
     tenant: TenantId,
     settings: AuditSettings,
     received: WallTime,
@@ -76,7 +76,7 @@ pub struct Trail {
 
 impl Trail {
     pub(super) fn begin(
-        audit: &Arc<Audit>,
+        audit: &Arc<Auditor>,
         settings: AuditSettings,
         received: WallTime,
         origin: &Origin<'_>,
@@ -172,7 +172,7 @@ impl Trail {
         details.request = match body {
             RequestBody::Patch(patch) => json::to_vec(patch),
             RequestBody::Object { api_version, kind, object } => {
-                self.json_of(bodies::without_unknown_fields(&self.audit.types, api_version, kind, object))
+                self.encode_object(bodies::without_unknown_fields(&self.audit.types, api_version, kind, object))
             }
         };
         if details.request.len() > bodies::BYTES_MAX {
@@ -180,7 +180,7 @@ impl Trail {
         }
     }
 
-    fn json_of(&self, mut object: Value) -> Vec<u8> {
+    fn encode_object(&self, mut object: Value) -> Vec<u8> {
         if self.settings.omits_managed_fields {
             bodies::remove_managed_fields(&mut object);
         }
@@ -188,20 +188,20 @@ impl Trail {
     }
 
     /// Whether [`Trail::record_response`] decodes every body, and not only a Status.
-    pub(crate) fn records_response(&self) -> bool {
+    pub(crate) fn logs_response_body(&self) -> bool {
         self.settings.level == Level::RequestResponse && self.returns_object
     }
 
     /// Records the response. `chunks` is its whole body, or empty for a stream.
     pub(crate) fn record_response(&self, code: u16, content_type: &str, chunks: &[Bytes]) {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
-        let is_needed = self.records_response() || code >= 400 || bodies::may_be_status(content_type, chunks);
+        let is_needed = self.logs_response_body() || code >= 400 || bodies::may_be_status(content_type, chunks);
         let decoded = (is_needed && (1..=bodies::BYTES_MAX).contains(&bytes))
             .then(|| bodies::decode(&self.audit.types, content_type, &chunks.concat()))
             .flatten();
-        let status = decoded.as_ref().and_then(|response| bodies::status_of(response, code));
+        let status = decoded.as_ref().and_then(|response| bodies::encode_response_status(response, code));
         let is_recorded = self.settings.level == Level::RequestResponse && (self.returns_object || status.is_some());
-        let response = decoded.filter(|_| is_recorded).map(|response| self.json_of(response));
+        let response = decoded.filter(|_| is_recorded).map(|response| self.encode_object(response));
         {
             let details = &mut *self.details.lock();
             details.code = code;

@@ -29,7 +29,7 @@ pub fn split_token(token: &str) -> Option<(&str, &str)> {
 }
 
 /// The user of a bootstrap token. None: unknown, expired, or not meant for authentication.
-pub fn user(id: &str, secret: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
+pub fn authenticate(id: &str, secret: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
     let found = objects.read("secrets", NAMESPACE, &format!("bootstrap-token-{id}"))?;
     if found.str_at(&["type"]) != SECRET_TYPE || !found.str_at(&["metadata", "deletionTimestamp"]).is_empty() {
         return None;
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_token_is_good_until_it_ends_for_whoever_knows_all_of_it() {
-        let user = |secrets: &Secrets, id: &str, half: &str, now| user(id, half, now, secrets);
+        let user = |secrets: &Secrets, id: &str, half: &str, now| authenticate(id, half, now, secrets);
         let good = secret(&[]);
         let found = user(&good, "abcdef", "0123456789abcdef", 1999).expect("good");
         assert_eq!(found.name, "system:bootstrap:abcdef");

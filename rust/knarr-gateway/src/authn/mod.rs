@@ -22,7 +22,7 @@ use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
 use crate::request_info::RequestInfo;
 use crate::wire::upgrade;
-use token::{DELETION_LEEWAY_SECONDS, Objects, Tokens};
+use token::{DELETION_LEEWAY_SECONDS, Objects, TokenVerifier};
 
 /// The user in the server's client certificate for nodes. The API always rejects it, because a node chooses its own
 /// address and could point the server's proxy at an API server.
@@ -39,7 +39,13 @@ pub enum Identity {
 }
 
 /// Authenticates a request by its client certificate, or else by its token. `now` is in seconds since the epoch.
-pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: &dyn Objects, now: i64) -> Identity {
+pub fn authenticate(
+    peer: &Peer,
+    headers: &HeaderMap,
+    tokens: &TokenVerifier,
+    objects: &dyn Objects,
+    now: i64,
+) -> Identity {
     match &peer.certificate {
         PeerCertificate::User { user, .. } if user.name == KUBELET_CLIENT => return Identity::Refused,
         PeerCertificate::None => {}
@@ -47,7 +53,7 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
     }
     let Some(token) = bearer_token(headers) else { return Identity::Anonymous };
     let found = match bootstrap::split_token(&token) {
-        Some((id, secret)) => bootstrap::user(id, secret, now, objects),
+        Some((id, secret)) => bootstrap::authenticate(id, secret, now, objects),
         None => tokens.authenticate_peer(peer, &token, now, objects),
     };
     found.map_or(Identity::Refused, Identity::User)

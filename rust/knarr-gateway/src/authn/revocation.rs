@@ -43,7 +43,7 @@ impl Issuer {
 
 /// The host that a credential was given to.
 #[derive(Clone, Debug)]
-pub struct Holder {
+pub struct HostIdentity {
     /// When the host joined or the token was issued, in seconds since the epoch.
     since: i64,
     valid_from: Arc<AtomicI64>,
@@ -53,21 +53,21 @@ pub struct Holder {
 #[derive(Clone, Debug)]
 pub struct Credential {
     pub issuer: Issuer,
-    pub holder: Option<Holder>,
+    pub holder: Option<HostIdentity>,
 }
 
 impl Credential {
     pub fn is_revoked(&self) -> bool {
-        self.issuer.is_retired() || self.is_of_former_host()
+        self.issuer.is_retired() || self.is_host_revoked()
     }
 
-    pub(crate) fn is_of_former_host(&self) -> bool {
+    pub(crate) fn is_host_revoked(&self) -> bool {
         self.holder.as_ref().is_some_and(|holder| holder.since < holder.valid_from.load(Ordering::Relaxed))
     }
 
     /// Whether revoking `other` also revokes this credential.
-    pub(crate) fn covers(&self, other: &Self) -> bool {
-        let is_earlier = |theirs: &Holder| {
+    pub(crate) fn is_revoked_with(&self, other: &Self) -> bool {
+        let is_earlier = |theirs: &HostIdentity| {
             let ours = self.holder.as_ref();
             ours.is_some_and(|ours| Arc::ptr_eq(&ours.valid_from, &theirs.valid_from) && ours.since <= theirs.since)
         };
@@ -84,7 +84,7 @@ pub struct Revocations {
 
 impl Revocations {
     /// Loads the hosts' Secrets and subscribes to their changes. Call this before anything is written.
-    pub fn follow(self: &Arc<Self>, store: &dyn Store) -> Result<(), StoreError> {
+    pub fn sync_from_store(self: &Arc<Self>, store: &dyn Store) -> Result<(), StoreError> {
         store.subscribe(self.clone());
         let (page, _) = store.range(KeySpace::Cluster, PREFIX, PREFIX_END, None, 0)?;
         for (name, time) in page.records.iter().filter_map(|(key, record)| parse_host_secret(key, Some(record))) {
@@ -102,8 +102,8 @@ impl Revocations {
     }
 
     /// Returns the holder of a credential that was issued to `host` at the time `since`.
-    pub fn holder(&self, host: &str, since: i64) -> Holder {
-        Holder { since, valid_from: self.valid_from(host) }
+    pub fn holder(&self, host: &str, since: i64) -> HostIdentity {
+        HostIdentity { since, valid_from: self.valid_from(host) }
     }
 
     /// Tells the listeners to check their open connections.
@@ -154,8 +154,8 @@ mod tests {
         let all = [of("a", 100), of("a", 300), of("b", 100), Credential { issuer: issuer.clone(), holder: None }];
         revocations.set_valid_from("a", 300);
         assert_eq!(all.each_ref().map(Credential::is_revoked), [true, false, false, false]);
-        assert_eq!(all.each_ref().map(|other| all[0].covers(other)), [true, true, false, true]);
-        assert!(!all[1].covers(&all[0]));
+        assert_eq!(all.each_ref().map(|other| all[0].is_revoked_with(other)), [true, true, false, true]);
+        assert!(!all[1].is_revoked_with(&all[0]));
         issuer.retire();
         assert!(all.iter().all(Credential::is_revoked));
     }

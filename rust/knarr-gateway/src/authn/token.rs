@@ -89,7 +89,7 @@ impl Signer {
     }
 }
 
-/// The public point (65 bytes) of a P-256 key's PEM (`BEGIN PUBLIC KEY`), for [`Tokens::new`].
+/// The public point (65 bytes) of a P-256 key's PEM (`BEGIN PUBLIC KEY`), for [`TokenVerifier::new`].
 pub fn public_key_from_pem(pem: &[u8]) -> Result<Vec<u8>, KeyError> {
     let key = rustls_pki_types::SubjectPublicKeyInfoDer::from_pem_slice(pem)
         .map_err(|error| KeyError(format!("token key: {error}")))?;
@@ -214,7 +214,7 @@ impl Key {
 
 /// Verifies ServiceAccount tokens.
 #[derive(Default)]
-pub struct Tokens {
+pub struct TokenVerifier {
     issuer: String,
     audiences: Vec<String>,
     keys: ArcSwap<Vec<Key>>,
@@ -223,7 +223,7 @@ pub struct Tokens {
     verified: RwLock<HashMap<[u8; 32], Arc<VerifiedToken>, RandomState>>,
 }
 
-impl Tokens {
+impl TokenVerifier {
     /// `keys`: the public points (65 bytes) of every key that may have signed a valid token.
     pub fn new(issuer: String, audiences: Vec<String>, keys: Vec<Vec<u8>>) -> Self {
         let tokens = Self { issuer, audiences, ..Self::default() };
@@ -303,7 +303,7 @@ impl Tokens {
         let pod = claims.pod.as_ref().is_none_or(|pod| exists("pods", &claims.namespace, pod));
         // Check that the Node exists only if the token has no pod, or was issued to a host that has since been removed.
         // The pod check is not enough then, because pods outlive their Node for a while.
-        let is_informative = claims.pod.is_some() && !credential.is_of_former_host();
+        let is_informative = claims.pod.is_some() && !credential.is_host_revoked();
         let node = is_informative || claims.node.as_ref().is_none_or(|node| exists("nodes", "", node));
         let secret = claims.secret.as_ref().is_none_or(|secret| exists("secrets", &claims.namespace, secret));
         (pod && node && secret && exists("serviceaccounts", &claims.namespace, &claims.account)).then_some(known)
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn a_token_is_good_for_its_audience_its_time_and_its_objects() {
         let signer = signer();
-        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
+        let tokens = TokenVerifier::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
         let token = signer.sign(claims("").as_bytes()).expect("signed");
         let (user, _) = tokens.review(&token, &[], 1500, &all).expect("good");
@@ -412,7 +412,7 @@ mod tests {
     #[test]
     fn a_token_works_while_its_key_is_listed() {
         let (old, new) = (signer(), signer());
-        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![old.public_key()]);
+        let tokens = TokenVerifier::new("https://k".into(), vec!["https://k".into()], vec![old.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
         let signed = [&old, &new].map(|signer| signer.sign(claims("").as_bytes()).expect("signed"));
         let accepted = || signed.each_ref().map(|token| tokens.review(token, &[], 1500, &all).is_some());
@@ -426,7 +426,7 @@ mod tests {
     #[test]
     fn the_token_of_a_pod_ends_with_the_node_of_a_removed_host() {
         let signer = signer();
-        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
+        let tokens = TokenVerifier::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
         let on_node = claims(r#""pod":=>"node":{"name":"n","uid":"u3"},"pod":"#);
         let token = signer.sign(on_node.as_bytes()).expect("signed");
         let accepted = |node| {
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn a_changed_or_foreign_token_is_refused() {
         let (ours, theirs) = (signer(), signer());
-        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![ours.public_key()]);
+        let tokens = TokenVerifier::new("https://k".into(), vec!["https://k".into()], vec![ours.public_key()]);
         let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
         assert!(tokens.review(&theirs.sign(claims("").as_bytes()).expect("signed"), &[], 1500, &all).is_none());
         let token = ours.sign(claims("").as_bytes()).expect("signed");

@@ -5,7 +5,7 @@ use knarr_base::User;
 use knarr_machinery::{Request, Resource, Status};
 
 /// Authorizes a request. Errors: 403 with Kubernetes' message.
-pub fn require(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
+pub fn require_permission(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
     let Decision::Denied(reason) = authorizer.authorize(user, attributes) else { return Ok(()) };
     let mut why = forbidden_message(user, attributes);
     if !reason.is_empty() {

@@ -37,7 +37,7 @@ impl Guard for EscalationGuard {
         };
         if kind.group == signing_requests::GROUP {
             return match old {
-                Some(old) => signing_requests::check_decision(&self.0, request, new, old).map_err(forbidden),
+                Some(old) => signing_requests::check_signer_permission(&self.0, request, new, old).map_err(forbidden),
                 None => signing_requests::check_subject(user, new).map_err(forbidden),
             };
         }
@@ -59,7 +59,11 @@ impl Guard for EscalationGuard {
     }
 
     fn may_create(&self, request: &Request) -> Result<(), Status> {
-        access::require(&self.0, &request.user, &Attributes { verb: "create", target: access::target(request, None) })
+        access::require_permission(
+            &self.0,
+            &request.user,
+            &Attributes { verb: "create", target: access::target(request, None) },
+        )
     }
 
     fn annotate(&self, annotations: Vec<(String, String)>) {

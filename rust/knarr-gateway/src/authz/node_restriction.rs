@@ -20,7 +20,7 @@ pub fn check_audience(
     if node_of(user).is_none() {
         return Ok(());
     }
-    let audience = match items(request, &["spec", "audiences"]) {
+    let audience = match list_at(request, &["spec", "audiences"]) {
         [] => "",
         [only] => only.as_str().ok_or("an audience must be a string")?,
         _ => return Err("node may only request 0 or 1 audiences".to_owned()),
@@ -42,11 +42,11 @@ pub fn check_audience(
 
 fn uses_audience(machinery: &Machinery, pod: &Value, audience: &str) -> bool {
     let matches = |token: &Value| token.str_at(&["audience"]) == audience;
-    items(pod, &["spec", "volumes"]).iter().any(|volume| {
-        let sources = items(volume, &["projected", "sources"]).iter();
+    list_at(pod, &["spec", "volumes"]).iter().any(|volume| {
+        let sources = list_at(volume, &["projected", "sources"]).iter();
         sources.filter_map(|source| source.get("serviceAccountToken")).any(matches)
             || csi_driver(machinery, pod, volume)
-                .is_some_and(|driver| items(&driver, &["spec", "tokenRequests"]).iter().any(matches))
+                .is_some_and(|driver| list_at(&driver, &["spec", "tokenRequests"]).iter().any(matches))
     })
 }
 
@@ -64,6 +64,6 @@ fn csi_driver(machinery: &Machinery, pod: &Value, volume: &Value) -> Option<Valu
     driver(machinery.read("", "persistentvolumes", "", claim.str_at(&["spec", "volumeName"]))?.path(&["spec", "csi"])?)
 }
 
-fn items<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
+fn list_at<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
     value.path(path).and_then(Value::as_list).unwrap_or_default()
 }

@@ -39,7 +39,12 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
 
 /// Approving and denying requires the verb `approve` on the signer, and issuing requires `sign`. Errors: the reason for
 /// a 403.
-pub fn check_decision(authorizer: &Authorizer, request: &Request, new: &Value, old: &Value) -> Result<(), String> {
+pub fn check_signer_permission(
+    authorizer: &Authorizer,
+    request: &Request,
+    new: &Value,
+    old: &Value,
+) -> Result<(), String> {
     let verb = match request.subresource.as_str() {
         "approval" => "approve",
         "status" if new.get("status") != old.get("status") => "sign",

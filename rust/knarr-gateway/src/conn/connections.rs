@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::conn::revocable::ConnectionCredentials;
-use crate::limits::clients::{Usage, host_address};
+use crate::limits::clients::{UsageGuard, host_address};
 
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
@@ -33,7 +33,7 @@ const IDLE_SEARCH_MAX: usize = 256;
 /// Keeps a stream's usage counted, its connection busy and its audit trail open until it ends.
 #[derive(Default)]
 pub struct StreamGuard {
-    pub usage: Option<Usage>,
+    pub usage: Option<UsageGuard>,
     pub busy: Option<RequestGuard>,
     pub trail: Option<Arc<crate::audit::Trail>>,
 }
@@ -163,8 +163,8 @@ pub struct Connection {
     requests: AtomicU32,
     task: OnceLock<AbortHandle>,
     /// Set by the first authenticated request. Holds the usage charged to the client, unless it is exempt.
-    owner: OnceLock<Option<Usage>>,
-    pub(crate) upgraded_usage: Mutex<Vec<Usage>>,
+    owner: OnceLock<Option<UsageGuard>>,
+    pub(crate) upgraded_usage: Mutex<Vec<UsageGuard>>,
     pub(crate) credentials: Arc<ConnectionCredentials>,
 }
 
@@ -189,7 +189,7 @@ impl Connection {
         self.owner.get().is_some()
     }
 
-    pub(crate) fn authenticate(self: &Arc<Self>, owner: Option<Usage>) {
+    pub(crate) fn mark_authenticated(self: &Arc<Self>, owner: Option<UsageGuard>) {
         if self.owner.set(owner).is_ok() {
             let mut state = self.all.0.lock();
             if state.remove(self) {
@@ -243,7 +243,7 @@ mod tests {
     async fn anonymous_connections_of_one_address_replace_only_each_other() {
         let all = Connections::default();
         let (health_check, user) = (admit(&all, 1, 20).await, admit(&all, 2, 20).await);
-        user.0.authenticate(None);
+        user.0.mark_authenticated(None);
         let mut crowd = Vec::new();
         for _ in 0..50 {
             crowd.push(admit(&all, 2, 20).await);
@@ -271,13 +271,13 @@ mod tests {
     async fn a_full_server_closes_anonymous_then_idle_connections_and_never_busy_ones() {
         let all = Connections::default();
         let (busy, idle, anonymous) = (admit(&all, 1, 3).await, admit(&all, 2, 3).await, admit(&all, 3, 3).await);
-        busy.0.authenticate(None);
-        idle.0.authenticate(None);
+        busy.0.mark_authenticated(None);
+        idle.0.mark_authenticated(None);
         let _watch = busy.0.begin_request();
         let mut later = Vec::new();
         for open in [[true, true, false], [true, false, false]] {
             let new = admit(&all, 4, 3).await;
-            new.0.authenticate(None);
+            new.0.mark_authenticated(None);
             later.push((new.0.begin_request(), new));
             assert_eq!([&busy, &idle, &anonymous].map(is_open), open);
         }

@@ -18,12 +18,12 @@ use crate::conn::listen;
 use crate::conn::tls;
 use crate::proxy::locate::Address;
 
-pub type Outgoing = BoxBody<Bytes, hyper::Error>;
+pub type OutgoingBody = BoxBody<Bytes, hyper::Error>;
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-pub fn full_body(bytes: Bytes) -> Outgoing {
+pub fn full_body(bytes: Bytes) -> OutgoingBody {
     Full::new(bytes).map_err(|never| match never {}).boxed()
 }
 
@@ -39,7 +39,7 @@ pub async fn connect_tcp(to: &Address) -> Result<TcpStream, String> {
 }
 
 /// Opens an HTTP/1.1 connection over TLS. The server's certificate must be valid for `name`.
-pub async fn connect(to: &Address, name: &str, config: Arc<ClientConfig>) -> Result<SendRequest<Outgoing>, String> {
+pub async fn connect(to: &Address, name: &str, config: Arc<ClientConfig>) -> Result<SendRequest<OutgoingBody>, String> {
     let tcp = connect_tcp(to).await?;
     // Enable probes, or a watch on a server whose host has died would stay open forever.
     listen::enable_keepalive(&tcp);
@@ -49,7 +49,7 @@ pub async fn connect(to: &Address, name: &str, config: Arc<ClientConfig>) -> Res
     start_http1(Box::new(stream)).await
 }
 
-pub async fn start_http1(stream: Box<dyn Stream>) -> Result<SendRequest<Outgoing>, String> {
+pub async fn start_http1(stream: Box<dyn Stream>) -> Result<SendRequest<OutgoingBody>, String> {
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     // Ignore the result: connection errors also surface in the request, its upgrade or its response body.
     crate::task::spawn(async move { drop(connection.with_upgrades().await) });

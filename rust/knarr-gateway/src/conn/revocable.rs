@@ -36,7 +36,7 @@ impl ConnectionCredentials {
     /// Tracks a credential, so that revoking it ends the connection.
     pub fn add(&self, credential: &Credential) {
         let mut credentials = self.credentials.lock();
-        if credentials.len() < CREDENTIALS_MAX && !credentials.iter().any(|known| known.covers(credential)) {
+        if credentials.len() < CREDENTIALS_MAX && !credentials.iter().any(|known| known.is_revoked_with(credential)) {
             credentials.push(credential.clone());
         }
     }
@@ -60,7 +60,7 @@ impl ConnectionCredentials {
         false
     }
 
-    fn require_intact(&self) -> Result<()> {
+    fn fail_if_revoked(&self) -> Result<()> {
         if self.is_severed.load(Ordering::Acquire) { Err(ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
     }
 }
@@ -99,14 +99,14 @@ pub struct RevocableStream<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
         self.credentials.reader.register(cx.waker());
-        self.credentials.require_intact()?;
+        self.credentials.fail_if_revoked()?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        self.credentials.require_intact()?;
+        self.credentials.fail_if_revoked()?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -115,7 +115,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        self.credentials.require_intact()?;
+        self.credentials.fail_if_revoked()?;
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 

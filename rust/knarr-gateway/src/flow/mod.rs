@@ -25,7 +25,7 @@ use knarr_machinery::Status;
 use knarr_store::{Store, StoreError};
 
 use crate::limits::shares::wait_unless_stalled;
-use schemas::Table;
+use schemas::FlowSchemaTable;
 use seats::{Seat, SeatOutcome, Seats};
 
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -74,9 +74,9 @@ impl Default for FlowLimits {
     }
 }
 
-pub struct Flow {
+pub struct FlowControl {
     pub(crate) limits: FlowLimits,
-    table: Arc<ArcSwap<Table>>,
+    table: Arc<ArcSwap<FlowSchemaTable>>,
     seats: Arc<Seats>,
     reads: Arc<AtomicUsize>,
     writes: Arc<AtomicUsize>,
@@ -115,11 +115,11 @@ impl Drop for InFlightGuard {
     }
 }
 
-impl Flow {
+impl FlowControl {
     /// Starts flow control, which tracks the FlowSchemas and priority levels in the store.
     pub fn new(limits: FlowLimits, store: &Arc<dyn Store>) -> Result<Self, StoreError> {
         let seats = Arc::new(Seats::new(limits.seats));
-        let table = schemas::follow(store, seats.clone())?;
+        let table = schemas::sync_from_store(store, seats.clone())?;
         Ok(Self { limits, table, seats, reads: Arc::default(), writes: Arc::default() })
     }
 
@@ -155,7 +155,7 @@ impl Flow {
 
 /// A request that has asked for a seat.
 pub struct SeatRequest {
-    flow: Arc<Flow>,
+    flow: Arc<FlowControl>,
     /// None for a long-running request. The last element names the priority level if it had no free seat.
     outcome: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
     mutating: bool,

@@ -15,7 +15,7 @@ use knarr_value::{Str, Value, stored, value};
 use parking_lot::Mutex;
 
 use super::seats::{Level, Seats};
-use crate::limits::shares::share_holder;
+use crate::limits::shares::tenant_key;
 
 const KEYS: &[u8] = b"flowcontrol.apiserver.k8s.io/";
 const KEYS_END: &[u8] = b"flowcontrol.apiserver.k8s.io0";
@@ -65,15 +65,15 @@ struct ResourceRule {
 }
 
 /// All schemas, in order of precedence.
-pub struct Table(Vec<Schema>);
+pub struct FlowSchemaTable(Vec<Schema>);
 
-impl Table {
+impl FlowSchemaTable {
     pub fn classify(&self, user: &User, attributes: &Attributes<'_>) -> Classification<'_> {
         let found = self.0.iter().find(|schema| schema.rules.iter().any(|rule| rule.matches(user, attributes)));
         // Fall back to the last schema, which also covers users without groups.
         let schema = found.unwrap_or(&self.0[self.0.len() - 1]);
         let flow = match (schema.distinguisher.as_str(), attributes.target) {
-            ("ByUser", _) => share_holder(&user.name).to_owned(),
+            ("ByUser", _) => tenant_key(&user.name).to_owned(),
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace.to_owned(),
             _ => String::new(),
         };
@@ -180,16 +180,16 @@ fn parse_level(spec: &Value) -> Level {
 }
 
 /// Keeps the table and the shares up to date with the store.
-struct Feed {
-    table: Arc<ArcSwap<Table>>,
+struct FlowConfigFeed {
+    table: Arc<ArcSwap<FlowSchemaTable>>,
     seats: Arc<Seats>,
     objects: Mutex<Objects>,
 }
 
 /// Reads the existing objects and all later changes.
-pub fn follow(store: &Arc<dyn Store>, seats: Arc<Seats>) -> Result<Arc<ArcSwap<Table>>, StoreError> {
-    let table = Arc::new(ArcSwap::from_pointee(Table(Vec::new())));
-    let feed = Arc::new(Feed { table: table.clone(), seats, objects: Mutex::default() });
+pub fn sync_from_store(store: &Arc<dyn Store>, seats: Arc<Seats>) -> Result<Arc<ArcSwap<FlowSchemaTable>>, StoreError> {
+    let table = Arc::new(ArcSwap::from_pointee(FlowSchemaTable(Vec::new())));
+    let feed = Arc::new(FlowConfigFeed { table: table.clone(), seats, objects: Mutex::default() });
     feed.rebuild_table(&Objects::new());
     store.subscribe(feed.clone());
     let (page, _) = store.range(KeySpace::Cluster, KEYS, KEYS_END, None, OBJECTS_MAX)?;
@@ -213,7 +213,7 @@ fn apply_record(objects: &mut Objects, key: &[u8], record: Option<&Arc<Record>>)
     };
 }
 
-impl Sink for Feed {
+impl Sink for FlowConfigFeed {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         let mut concerned = changes.iter().filter(|change| change.key.starts_with(KEYS)).peekable();
         if space != KeySpace::Cluster || concerned.peek().is_none() {
@@ -225,7 +225,7 @@ impl Sink for Feed {
     }
 }
 
-impl Feed {
+impl FlowConfigFeed {
     fn rebuild_table(&self, objects: &Objects) {
         let of = |kind: &'static str| objects.iter().filter(move |((plural, _), _)| plural == kind);
         let fixed = |name: &str, spec: Value| (Str::from(name), (Str::default(), spec));
@@ -270,7 +270,7 @@ impl Feed {
             sorted.push((spec.get("matchingPrecedence").and_then(Value::as_i64).unwrap_or(0), name, schema));
         }
         sorted.sort_by(|(a, first, _), (b, second, _)| (a, first).cmp(&(b, second)));
-        let table = Table(sorted.into_iter().map(|(_, _, schema)| schema).collect());
+        let table = FlowSchemaTable(sorted.into_iter().map(|(_, _, schema)| schema).collect());
         self.seats
             .set_levels(&levels.iter().map(|(name, (_, spec))| (name.as_str().into(), parse_level(spec))).collect());
         self.table.store(Arc::new(table));
@@ -297,8 +297,8 @@ mod tests {
 
     #[test]
     fn the_first_schema_that_means_a_request_decides() {
-        let table = Arc::new(ArcSwap::from_pointee(Table(Vec::new())));
-        let feed = Feed { table: table.clone(), seats: Arc::new(Seats::new(9)), objects: Mutex::default() };
+        let table = Arc::new(ArcSwap::from_pointee(FlowSchemaTable(Vec::new())));
+        let feed = FlowConfigFeed { table: table.clone(), seats: Arc::new(Seats::new(9)), objects: Mutex::default() };
         let pods = || {
             value!({ "resourceRules": [{
             "verbs": ["list"], "apiGroups": [""], "resources": ["pods", "pods/status"], "namespaces": ["*"]

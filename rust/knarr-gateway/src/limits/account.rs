@@ -10,7 +10,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_machinery::Status;
 
 use crate::flow::FlowLimits;
-use crate::limits::shares::{Pool, Units};
+use crate::limits::shares::{Pool, PoolPermit};
 
 /// Maximum number of queued requests per user.
 const QUEUED_MAX: usize = 2_000;
@@ -41,7 +41,7 @@ impl OpenCounts {
     }
 }
 
-pub struct Account {
+pub struct UserLimiter {
     /// The totals over all of the user's clients.
     pub open: OpenCounts,
     /// The rate limiter's virtual clock. Each request advances it by one interval of the allowed rate.
@@ -66,7 +66,7 @@ impl Drop for QueueGuard<'_> {
     }
 }
 
-impl Account {
+impl UserLimiter {
     pub fn new(limits: &FlowLimits) -> Self {
         Self {
             open: OpenCounts::default(),
@@ -83,7 +83,11 @@ impl Account {
     }
 
     /// Counts a request and its body. Errors: 429 if the user has too many, and none of them ends within `wait`.
-    pub async fn begin_request(&self, body_bytes: usize, wait: Duration) -> Result<(Units, Option<Units>), Status> {
+    pub async fn begin_request(
+        &self,
+        body_bytes: usize,
+        wait: Duration,
+    ) -> Result<(PoolPermit, Option<PoolPermit>), Status> {
         let exceeded =
             |limit: String| Status::too_many_requests(format!("the limit of {limit} for one user is reached"), 1);
         let request = match self.requests.try_take(1) {
@@ -104,7 +108,7 @@ impl Account {
     }
 
     /// Waits until the user may write an object of this size.
-    pub async fn begin_write(&self, bytes: usize) -> Option<Units> {
+    pub async fn begin_write(&self, bytes: usize) -> Option<PoolPermit> {
         if bytes <= SMALL_WRITE_BYTES { None } else { Some(self.write_bytes.take(bytes_to_units(bytes)).await) }
     }
 
@@ -137,7 +141,7 @@ fn bytes_to_units(bytes: usize) -> u32 {
 
 /// Runs `work`, yielding whenever the user has used up a time slice. The runtime is first come, first served, so other
 /// users would otherwise wait behind hundreds of this user's requests.
-pub async fn run_fairly<F: Future>(account: Option<&Account>, mut work: Pin<&mut F>) -> F::Output {
+pub async fn run_fairly<F: Future>(account: Option<&UserLimiter>, mut work: Pin<&mut F>) -> F::Output {
     let Some(account) = account else { return work.await };
     let mut turn = None;
     std::future::poll_fn(|cx| {
@@ -162,7 +166,7 @@ mod tests {
     /// The runtime has one thread, and the other work becomes ready last.
     #[tokio::test]
     async fn other_work_does_not_wait_for_all_requests_of_a_user() {
-        let (account, done) = (Arc::new(Account::new(&FlowLimits::default())), Arc::new(AtomicUsize::new(0)));
+        let (account, done) = (Arc::new(UserLimiter::new(&FlowLimits::default())), Arc::new(AtomicUsize::new(0)));
         let request = |_| {
             let (account, done) = (account.clone(), done.clone());
             tokio::spawn(async move {
@@ -184,7 +188,7 @@ mod tests {
     async fn a_small_write_does_not_wait_for_large_ones() {
         use futures_util::FutureExt;
 
-        let account = Account::new(&FlowLimits::default());
+        let account = UserLimiter::new(&FlowLimits::default());
         let _large = account.begin_write(WRITE_BYTES_MAX as usize).await;
         assert!(account.begin_write(SMALL_WRITE_BYTES).now_or_never().is_some());
         assert!(account.begin_write(SMALL_WRITE_BYTES + 1).now_or_never().is_none());
@@ -192,7 +196,7 @@ mod tests {
 
     #[test]
     fn only_a_long_step_makes_a_user_slow() {
-        let account = Account::new(&FlowLimits::default());
+        let account = UserLimiter::new(&FlowLimits::default());
         (0..100).for_each(|_| account.charge_poll_time(SLOW_STEP / 2));
         assert!(!account.is_slow());
         account.charge_poll_time(SLOW_STEP);
@@ -201,7 +205,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_rejects_without_waiting() {
-        let account = Account::new(&FlowLimits { requests: 1, ..FlowLimits::default() });
+        let account = UserLimiter::new(&FlowLimits { requests: 1, ..FlowLimits::default() });
         let begin = || Box::pin(tokio::task::unconstrained(account.begin_request(0, Duration::from_secs(3600))));
         let mut all: Vec<_> = (0..QUEUED_MAX + 2).map(|_| begin()).collect();
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());

@@ -1,7 +1,7 @@
 //! What one client may use: connections, watches and other streams, and requests per second.
 //!
 //! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
-//! limits, although they are one user. What they can take from other users is limited per user ([`Account`]).
+//! limits, although they are one user. What they can take from other users is limited per user ([`UserLimiter`]).
 //! Whoever creates pods or ServiceAccounts can have any number of clients, so their sum has a limit, too. It grows with
 //! the number of Nodes, which no tenant decides.
 
@@ -19,9 +19,9 @@ use knarr_store::{KeySpace, Store};
 use parking_lot::Mutex;
 
 use crate::flow::FlowLimits;
-use crate::limits::account::{Account, OpenCounts};
+use crate::limits::account::{OpenCounts, UserLimiter};
 use crate::limits::open_files::{connection_capacity, files_max};
-use crate::limits::shares::{prune_if_full, share_holder};
+use crate::limits::shares::{prune_if_full, tenant_key};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
@@ -37,20 +37,20 @@ const PROXIED_DIVISOR: usize = 10;
 const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Client {
-    pub account: Arc<Account>,
+    pub account: Arc<UserLimiter>,
     open: OpenCounts,
     /// The rate limiter's virtual clock, in nanoseconds since startup. Each request advances it.
     due: AtomicU64,
 }
 
 /// Connections and streams charged to a client until this value is dropped.
-pub struct Usage {
+pub struct UsageGuard {
     client: Arc<Client>,
     connections: u32,
     streams: u32,
 }
 
-impl Drop for Usage {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         for counts in [&self.client.open, &self.client.account.open] {
             for (count, held) in counts.counters_with_deltas(self.connections, self.streams) {
@@ -64,10 +64,10 @@ impl Drop for Usage {
 struct ClientTable {
     /// Clients, indexed by a hash of the user name and the pod or host.
     clients: HashMap<u64, Arc<Client>, foldhash::fast::RandomState>,
-    accounts: HashMap<String, Weak<Account>>,
+    accounts: HashMap<String, Weak<UserLimiter>>,
 }
 
-pub struct Clients {
+pub struct ClientLimiter {
     limits: FlowLimits,
     authorizer: Arc<Authorizer>,
     started: Instant,
@@ -100,7 +100,7 @@ pub fn watch_weight(query: &Query<'_>) -> u32 {
     u32::try_from(1 + selectors.map(weight).iter().sum::<usize>()).unwrap_or(u32::MAX)
 }
 
-impl Clients {
+impl ClientLimiter {
     pub fn new(limits: FlowLimits, authorizer: Arc<Authorizer>, store: Arc<dyn Store>) -> Self {
         Self {
             limits,
@@ -130,9 +130,9 @@ impl Clients {
         prune_if_full(&mut known.clients, |client| {
             Arc::strong_count(client) > 1 || client.due.load(Ordering::Relaxed) > now
         });
-        let holder = share_holder(&user.name);
+        let holder = tenant_key(&user.name);
         let account = known.accounts.get(holder).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let account = Arc::new(Account::new(&self.limits));
+            let account = Arc::new(UserLimiter::new(&self.limits));
             prune_if_full(&mut known.accounts, |account| account.strong_count() > 0);
             known.accounts.insert(holder.to_owned(), Arc::downgrade(&account));
             account
@@ -167,14 +167,14 @@ impl Clients {
         user: &User,
         connections: u32,
         streams: u32,
-    ) -> Result<Usage, Status> {
+    ) -> Result<UsageGuard, Status> {
         // Returns the new count, or zero if nothing is added, so that this limit is not checked.
         let add = |(count, more): (&AtomicUsize, usize)| {
             if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
         };
         let [of_client, of_user] =
             [&client.open, &client.account.open].map(|open| open.counters_with_deltas(connections, streams).map(add));
-        let usage = Usage { client: client.clone(), connections, streams };
+        let usage = UsageGuard { client: client.clone(), connections, streams };
         let connections_max = if connections > 0 { self.limits.connections.min(files_max() / 8) } else { 0 };
         let names = ["connections", "watches and streams", "streams to nodes and pods"];
         for ((open, max), name) in of_client.into_iter().zip([connections_max, self.limits.streams]).zip(names) {

@@ -19,14 +19,14 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::audit;
-use crate::limits::shares::Shares;
+use crate::limits::shares::FairSharePool;
 use crate::request_info::RequestInfo;
 
 /// This many users can use their whole share of the threads at once.
 const SHARES: u32 = 4;
 
 /// The threads for expensive requests.
-pub struct Offload(Shares);
+pub struct OffloadPool(FairSharePool);
 
 struct Wakeup(Notify);
 
@@ -46,10 +46,10 @@ impl Drop for CancelGuard {
     }
 }
 
-impl Offload {
+impl OffloadPool {
     pub fn new() -> Self {
         let per_user = std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16)) as u32;
-        Self(Shares::new(per_user * SHARES, per_user))
+        Self(FairSharePool::new(per_user * SHARES, per_user))
     }
 
     pub async fn run<T: Send + 'static>(&self, user: &str, work: impl Future<Output = T> + Send + 'static) -> T {
@@ -154,7 +154,7 @@ mod tests {
     /// The runtime has one thread, and the first user's work blocks until the end of the test.
     #[tokio::test]
     async fn blocked_work_delays_neither_its_timeout_nor_other_users() {
-        let offload = Offload(Shares::new(2, 1));
+        let offload = OffloadPool(FairSharePool::new(2, 1));
         let mut releases = Vec::new();
         for _ in 0..3 {
             let (release, blocked) = mpsc::channel::<()>();
@@ -172,7 +172,7 @@ mod tests {
     /// The only thread is free again only if the endless work has stopped.
     #[tokio::test]
     async fn expressions_stop_when_their_request_is_dropped() {
-        let offload = Offload(Shares::new(1, 1));
+        let offload = OffloadPool(FairSharePool::new(1, 1));
         let expression = knarr_cel::Expression::compile("true", &[]).expect("valid");
         let endless = offload.run("user", async move { while expression.evaluate(Vec::new(), 10).value.is_ok() {} });
         assert!(tokio::time::timeout(Duration::from_millis(5), endless).await.is_err());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use knarr_machinery::Status;
 
-use crate::limits::shares::{Reservation, Shares};
+use crate::limits::shares::{FairSharePool, Reservation};
 use crate::wire::body::{BudgetedBody, ReplyBody};
 use crate::wire::reply::{self, Reply};
 
@@ -22,7 +22,7 @@ const SHARES: u32 = 4;
 
 /// A server's memory budget for unread responses.
 pub struct ResponseBudget {
-    budget: Shares,
+    budget: FairSharePool,
     units_max: u32,
     /// How long a response waits for budget while no other response makes progress.
     wait: Duration,
@@ -33,12 +33,12 @@ pub struct ResponseBudget {
 impl ResponseBudget {
     pub fn new(bytes_max: usize, wait: Duration, limit: Duration) -> Self {
         let units_max = u32::try_from(bytes_max / UNIT_BYTES).unwrap_or(u32::MAX).max(SHARES);
-        Self { budget: Shares::new(units_max, units_max / SHARES), units_max, wait, limit }
+        Self { budget: FairSharePool::new(units_max, units_max / SHARES), units_max, wait, limit }
     }
 
     /// Charges a response to the budget until it is read. If no budget frees up in time, returns 429 instead, or 504
     /// for a write, which the client must not retry.
-    pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
+    pub async fn charge_response(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(units) = self.units_needed(&reply) else { return reply };
         match Box::pin(self.budget.reserve_unless_stalled(user, units, self.wait)).await {
             Some(reservation) => self.attach_reservation(reply, reservation),
@@ -49,8 +49,8 @@ impl ResponseBudget {
         }
     }
 
-    /// Like `hold`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
-    pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
+    /// Like `charge_response`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
+    pub async fn build_within_budget<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
         let Some(units) = self.units_needed(&reply) else { return reply };
         if let Some(reservation) = self.budget.try_reserve(user, units) {

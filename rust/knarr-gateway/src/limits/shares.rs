@@ -1,4 +1,4 @@
-//! Resource pools with waiting. [`Shares`] caps each user's part of a pool, so that some is left for the others.
+//! Resource pools with waiting. [`FairSharePool`] caps each user's part of a pool, so that some is left for the others.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
@@ -42,18 +42,18 @@ pub struct Pool {
 }
 
 /// Units taken from a pool. They are returned on drop.
-pub struct Units {
+pub struct PoolPermit {
     pool: Arc<Pool>,
     count: u32,
 }
 
-impl Units {
+impl PoolPermit {
     fn record_progress(&self) {
         self.pool.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-impl Drop for Units {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         self.record_progress();
         self.pool.free.add_permits(self.count as usize);
@@ -70,28 +70,28 @@ impl Pool {
     }
 
     /// Waits for `count` units, capped at the pool's size.
-    pub async fn take(self: &Arc<Self>, count: u32) -> Units {
+    pub async fn take(self: &Arc<Self>, count: u32) -> PoolPermit {
         let count = count.min(self.size);
         self.free.acquire_many(count).await.expect("it is never closed").forget();
-        Units { pool: self.clone(), count }
+        PoolPermit { pool: self.clone(), count }
     }
 
     /// Like `take`; None instead of waiting.
-    pub fn try_take(self: &Arc<Self>, count: u32) -> Option<Units> {
+    pub fn try_take(self: &Arc<Self>, count: u32) -> Option<PoolPermit> {
         let count = count.min(self.size);
         self.free.try_acquire_many(count).ok()?.forget();
-        Some(Units { pool: self.clone(), count })
+        Some(PoolPermit { pool: self.clone(), count })
     }
 
     /// Like `take`; None if the holders of the units make no progress for the time `wait`.
-    pub async fn take_unless_stalled(self: &Arc<Self>, count: u32, wait: Duration) -> Option<Units> {
+    pub async fn take_unless_stalled(self: &Arc<Self>, count: u32, wait: Duration) -> Option<PoolPermit> {
         wait_unless_stalled(wait, || self.progress.load(Ordering::Relaxed), self.take(count)).await
     }
 }
 
 /// Returns the name that a user's usage is charged to. ServiceAccounts are grouped by namespace, so that creating more
 /// of them gains nothing. Those in kube-system are charged individually.
-pub fn share_holder(user: &str) -> &str {
+pub fn tenant_key(user: &str) -> &str {
     const PREFIX: &str = "system:serviceaccount:";
     match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
         None | Some(("kube-system", _)) => user,
@@ -99,7 +99,7 @@ pub fn share_holder(user: &str) -> &str {
     }
 }
 
-pub struct Shares {
+pub struct FairSharePool {
     total: Arc<Pool>,
     share: u32,
     users: Mutex<HashMap<String, Weak<Pool>>>,
@@ -107,8 +107,8 @@ pub struct Shares {
 
 /// Units reserved from both a user's share and the total. They are returned on drop.
 pub struct Reservation {
-    share: Units,
-    total: Units,
+    share: PoolPermit,
+    total: PoolPermit,
 }
 
 impl Reservation {
@@ -123,7 +123,7 @@ impl Reservation {
     }
 }
 
-impl Shares {
+impl FairSharePool {
     pub fn new(total: u32, share: u32) -> Self {
         Self { total: Pool::new(total), share, users: Mutex::default() }
     }
@@ -150,7 +150,7 @@ impl Shares {
     }
 
     fn share_of(&self, user: &str) -> Arc<Pool> {
-        let user = share_holder(user);
+        let user = tenant_key(user);
         let mut users = self.users.lock();
         if let Some(share) = users.get(user).and_then(Weak::upgrade) {
             return share;
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_service_accounts_of_a_namespace_have_one_share() {
-        let shares = Shares::new(10, 1);
+        let shares = FairSharePool::new(10, 1);
         let accounts = ["team:a", "team:b", "team-2:a", "kube-system:a", "kube-system:b"];
         let held = accounts.map(|account| shares.try_reserve(&format!("system:serviceaccount:{account}"), 1));
         assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, true]);

@@ -2,11 +2,11 @@
 
 use crate::conn::connections::StreamGuard;
 use crate::conn::listen::Peer;
-use crate::limits::clients::Usage;
+use crate::limits::clients::UsageGuard;
 use crate::wire::reply::Reply;
 
 /// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
-pub fn hold_until_closed(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
+pub fn hold_until_closed(usage: Option<UsageGuard>, reply: &mut Reply, peer: Option<&Peer>) {
     match (usage, peer) {
         (None, _) => {}
         (Some(usage), Some(peer)) if reply.status() == http::StatusCode::SWITCHING_PROTOCOLS => {

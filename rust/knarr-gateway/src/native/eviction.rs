@@ -25,7 +25,7 @@ const EVICTION: ObjectType = ObjectType { api_version: "policy/v1", older: &["po
 const STATUS: ObjectType = ObjectType { api_version: "v1", older: &[], kind: "Status" };
 
 /// Number of retries if others change the pod or its budget meanwhile.
-const TRIES: usize = 20;
+const ATTEMPTS_MAX: usize = 20;
 /// The longest pause after a conflict over a budget.
 const PAUSE_MS_MAX: u64 = 500;
 /// Maximum number of a budget's evictions that the disruption controller has not confirmed yet.
@@ -65,7 +65,7 @@ async fn create(gateway: &Gateway, request: &ColdRequest, warnings: &mut Vec<Str
     }
     let parent = (PODS, "eviction", namespace, name);
     gateway.machinery.admit_unstored(&request.user, parent, &mut eviction)?;
-    warnings.extend(gateway.review_posted(request, &mut eviction).await?);
+    warnings.extend(gateway.admit_posted_object(request, &mut eviction).await?);
     reject_unsafe_deletion(&eviction, name)?;
     let mut options = eviction.path(&["deleteOptions"]).filter(|given| !given.is_null()).cloned().unwrap_or_default();
     options.set_path(&["apiVersion"], "v1");
@@ -90,7 +90,7 @@ fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
 
 async fn evict(client: &NamespaceClient<'_>, name: &str, options: Value) -> Result<(), Status> {
     let pinned = !options.str_at(&["preconditions", "resourceVersion"]).is_empty();
-    let mut left = TRIES;
+    let mut left = ATTEMPTS_MAX;
     let pod = loop {
         let pod = client.read(PODS, name).await?;
         if !ignores_budgets(&pod) {
@@ -252,7 +252,7 @@ impl NamespaceClient<'_> {
             LabelSelector::from_value(selector).is_ok_and(|selector| selector.matches(labels))
         });
         if budgets.len() > 1 {
-            return Err(Status::plain_internal(
+            return Err(Status::internal_without_reason(
                 "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
             ));
         }
@@ -262,7 +262,7 @@ impl NamespaceClient<'_> {
     /// Uses one of a budget's allowed disruptions. Errors: 429 if there is none.
     async fn consume_disruption(&self, mut budget: Value, pod: &str, dry_run: bool) -> Result<(), Status> {
         let name = budget.str_at(&["metadata", "name"]).to_owned();
-        for attempt in 0..TRIES {
+        for attempt in 0..ATTEMPTS_MAX {
             let allowed = integer_at(&budget, &["status", "disruptionsAllowed"]);
             if integer_at(&budget, &["status", "observedGeneration"]) < integer_at(&budget, &["metadata", "generation"])
             {

@@ -28,7 +28,7 @@ type Handler = fn(&Gateway, &ColdRequest, &mut Value) -> Result<(), Status>;
 type Route = (&'static str, &'static str, &'static str, Handler);
 
 /// Registers the handlers of these objects with a gateway.
-pub fn serve(gateway: &Arc<Gateway>) {
+pub fn register_routes(gateway: &Arc<Gateway>) {
     for (path, api_version, kind, answer) in access::ROUTES.iter().chain(identity::ROUTES).chain(token_request::ROUTES)
     {
         let form = ObjectType { api_version, older: &[], kind };
@@ -78,7 +78,7 @@ async fn decode_and_admit(
     reject_table(request)?;
     is_dry_run(request)?;
     let mut object = form.decode(gateway, request)?;
-    warnings.extend(gateway.review_posted(request, &mut object).await?);
+    warnings.extend(gateway.admit_posted_object(request, &mut object).await?);
     Ok(object)
 }
 

@@ -64,7 +64,7 @@ pub async fn proxy_to_pod(
         && !whole.ends_with('/')
         && upgrade::requested_protocol(&target.parts.headers).is_none()
     {
-        return Ok(redirect_to_root(whole, target.query));
+        return Ok(redirect_with_slash(whole, target.query));
     }
     let slash = if info.rest.is_empty() || !whole.ends_with('/') { "" } else { "/" };
     let client_host = target.parts.headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -114,7 +114,7 @@ pub async fn proxy_to_node(
 }
 
 /// Redirects to the path with a trailing slash, which a page's relative links need.
-fn redirect_to_root(path: &str, query: &Query<'_>) -> Reply {
+fn redirect_with_slash(path: &str, query: &Query<'_>) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = StatusCode::MOVED_PERMANENTLY;
     if let Ok(location) = HeaderValue::from_str(&query.append_to(&format!("{path}/"))) {
@@ -186,7 +186,7 @@ impl<'a> ProxyName<'a> {
 }
 
 /// The first of a pod's addresses.
-fn address_of(pod: &Value) -> &str {
+fn pod_ip(pod: &Value) -> &str {
     let first = pod.path(&["status", "podIPs"]).and_then(Value::as_list).and_then(<[Value]>::first);
     first.map(|address| address.str_at(&["ip"])).unwrap_or_default()
 }
@@ -221,7 +221,7 @@ fn pod_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> 
             Status::other(503, "", format!("error trying to reach service: {why}"))
         })?,
     };
-    validate_address(address_of(&pod), port)
+    validate_address(pod_ip(&pod), port)
 }
 
 fn service_address(
@@ -236,7 +236,7 @@ fn service_address(
         address.str_at(&["targetRef", "namespace"]) == namespace
             && machinery
                 .read("", "pods", namespace, address.str_at(&["targetRef", "name"]))
-                .is_some_and(|pod| address_of(&pod) == address.str_at(&["ip"]))
+                .is_some_and(|pod| pod_ip(&pod) == address.str_at(&["ip"]))
     };
     let turn = locate::next_round_robin();
     let chosen = (0..found.len()).map(|at| &found[(turn + at) % found.len()]).find(|(address, _)| is_pod(address));

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::channels::{Channels, to_message};
 use super::locate::Address;
-use super::{Kubelets, Target, channels, kubelet, locate, raw, require_upgrade};
+use super::{KubeletClient, Target, channels, kubelet, locate, raw, require_upgrade};
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::reply::Reply;
@@ -45,7 +45,7 @@ pub async fn serve_exec(gateway: &Gateway, target: Target<'_>, client: Option<On
     let path = format!("/{verb}/{namespace}/{name}/{container}?{}", kubelet_query(streams, &command));
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     if !wanted.eq_ignore_ascii_case("websocket") {
-        return raw::pass_upgrade(gateway, target, &node, &path, client).await;
+        return raw::forward_upgrade(gateway, target, &node, &path, client).await;
     }
     let offers = upgrade::subprotocols(&target.parts.headers);
     let Some(protocol) = Protocol::choose(offers.iter().copied()).or(offers.is_empty().then_some(Protocol::V1)) else {
@@ -85,7 +85,7 @@ async fn bridge_to_kubelet(
     mut socket: Socket,
     protocol: Protocol,
     streams: Streams,
-    kubelets: &Kubelets,
+    kubelets: &KubeletClient,
     node: &Address,
     path: &str,
 ) {

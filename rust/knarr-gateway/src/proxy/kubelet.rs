@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
 use super::locate::Address;
-use crate::conn::outbound::{self, Outgoing, start_http1};
+use crate::conn::outbound::{self, OutgoingBody, start_http1};
 
 /// The timeout for a kubelet to accept a connection, and to respond to an upgrade.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const ERROR_BYTES_MAX: usize = 50_000;
 
 /// The settings for connections to kubelets.
 #[derive(Clone)]
-pub struct Kubelets {
+pub struct KubeletClient {
     /// Our client certificate, and the CA of the kubelets.
     pub tls: Arc<ClientConfig>,
 }
@@ -33,7 +33,7 @@ pub struct Kubelets {
 pub async fn dial_and_send(
     to: &Address,
     tls: Option<Arc<ClientConfig>>,
-    request: Request<Outgoing>,
+    request: Request<OutgoingBody>,
 ) -> Result<Response<Incoming>, String> {
     let dial = async {
         let tcp = outbound::connect_tcp(to).await?;
@@ -52,9 +52,9 @@ pub fn dial_error(why: String) -> Status {
     Status::other(500, "", format!("error dialing backend: {why}"))
 }
 
-impl Kubelets {
+impl KubeletClient {
     /// Sends one request on a separate connection. Errors: the kubelet cannot be reached.
-    pub async fn send(&self, to: &Address, request: Request<Outgoing>) -> Result<Response<Incoming>, Status> {
+    pub async fn send(&self, to: &Address, request: Request<OutgoingBody>) -> Result<Response<Incoming>, Status> {
         dial_and_send(to, Some(self.tls.clone()), request).await.map_err(dial_error)
     }
 
@@ -89,7 +89,7 @@ impl Kubelets {
 }
 
 /// A request without a body.
-pub fn empty_request(method: Method, to: &Address, path: &str) -> Result<Request<Outgoing>, Status> {
+pub fn empty_request(method: Method, to: &Address, path: &str) -> Result<Request<OutgoingBody>, Status> {
     let empty = outbound::full_body(Bytes::new());
     let built = Request::builder().method(method).uri(path).header(HOST, to.to_string()).body(empty);
     built.map_err(|error| Status::other(500, "", format!("error dialing backend: {error}")))
@@ -112,7 +112,7 @@ pub fn encode_query(pairs: &[(String, String)]) -> String {
             out.push('&');
         }
         for (text, after) in [(name, "="), (value, "")] {
-            escape(text, &mut out);
+            percent_encode(text, &mut out);
             out.push_str(after);
         }
     }
@@ -120,7 +120,7 @@ pub fn encode_query(pairs: &[(String, String)]) -> String {
 }
 
 /// Percent-encodes all characters that are not unreserved (RFC 3986).
-pub fn escape(text: &str, out: &mut String) {
+pub fn percent_encode(text: &str, out: &mut String) {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~') {
             out.push(char::from(byte));

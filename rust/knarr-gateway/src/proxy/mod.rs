@@ -31,7 +31,7 @@ use hyper::upgrade::OnUpgrade;
 use knarr_base::User;
 use knarr_machinery::Status;
 
-pub use kubelet::Kubelets;
+pub use kubelet::KubeletClient;
 
 use crate::gateway::Gateway;
 use crate::query::Query;
@@ -59,7 +59,7 @@ pub(crate) async fn serve_proxied(
     body: Upload,
     client: Option<OnUpgrade>,
 ) -> Reply {
-    let warnings = match gateway.review_stream(&target).await {
+    let warnings = match gateway.admit_stream(&target).await {
         Ok(warnings) => warnings,
         Err(refused) => return reply::status(&refused),
     };

@@ -109,7 +109,7 @@ pub fn end_to_end_headers(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderN
 }
 
 /// Forwards the client's own upgrade (SPDY/3.1) to the kubelet's path.
-pub async fn pass_upgrade(
+pub async fn forward_upgrade(
     gateway: &Gateway,
     target: Target<'_>,
     address: &Address,

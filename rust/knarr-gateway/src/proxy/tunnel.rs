@@ -37,7 +37,7 @@ pub async fn serve_port_forward(
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let path = format!("/portForward/{namespace}/{name}");
     if !wanted.eq_ignore_ascii_case("websocket") {
-        return raw::pass_upgrade(gateway, target, &node, &path, client).await;
+        return raw::forward_upgrade(gateway, target, &node, &path, client).await;
     }
     let offers = upgrade::subprotocols(&target.parts.headers);
     let channels =

@@ -60,7 +60,7 @@ impl std::fmt::Debug for ReplyBody {
 
 impl ReplyBody {
     /// Creates a complete body from chunks, without joining them.
-    pub fn whole(mut chunks: Vec<Bytes>) -> Self {
+    pub fn from_chunks(mut chunks: Vec<Bytes>) -> Self {
         chunks.retain(|chunk| !chunk.is_empty());
         match chunks.len() {
             0 => Self::Empty,
@@ -129,10 +129,10 @@ impl ReplyBody {
     }
 
     /// Polls for the next chunk without joining; for a watch, one event. None at the end or after an error.
-    pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    pub fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match self {
             Self::Watch(watch) => return watch.poll_event(cx),
-            Self::Budgeted(held) => return held.poll(cx, ReplyBody::poll_piece).map(|piece| piece.ok().flatten()),
+            Self::Budgeted(held) => return held.poll(cx, ReplyBody::poll_chunk).map(|piece| piece.ok().flatten()),
             _ => {}
         }
         loop {
@@ -166,7 +166,7 @@ impl Body for ReplyBody {
                 Some(large) if large.len() > FRAME_BYTES_MAX => Some(take_frame(large)),
                 _ => chunks.pop_front(),
             },
-            Self::Watch(watch) => return watch.poll_joined(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Watch(watch) => return watch.poll_batch(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
             Self::Budgeted(held) => {
                 let frame = held.poll(cx, |body, cx| Pin::new(body).poll_frame(cx));
                 return frame.map(|frame| frame.unwrap_or_else(|late| Some(Err(late))));
@@ -287,7 +287,7 @@ impl WatchBody {
         Poll::Ready(Some(bytes))
     }
 
-    fn poll_joined(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let mut first = match self.poll_event(cx) {
             Poll::Ready(Some(bytes)) => bytes,
             other => return other,

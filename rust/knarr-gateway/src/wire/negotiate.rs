@@ -90,7 +90,7 @@ fn parse_clause(clause: &str, stream: bool, protobuf: bool) -> Option<Accept> {
 }
 
 /// Returns the index of the offer that the Accept header prefers, or None if it accepts none.
-pub fn choose_offer<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
+pub fn choose_media_type<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
     let header = header.unwrap_or_default().trim();
     if header.is_empty() {
         return offers.clone().next().map(|_| 0);
@@ -167,9 +167,9 @@ mod tests {
     fn documents_are_chosen_with_their_parameters() {
         let offers = ["application/json", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"];
         let client = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
-        assert_eq!(choose_offer(Some(client), offers.iter().copied()), Some(1));
-        assert_eq!(choose_offer(Some("application/json"), offers.iter().copied()), Some(0));
-        assert_eq!(choose_offer(None, offers.iter().copied()), Some(0));
-        assert_eq!(choose_offer(Some("text/css"), offers.iter().copied()), None);
+        assert_eq!(choose_media_type(Some(client), offers.iter().copied()), Some(1));
+        assert_eq!(choose_media_type(Some("application/json"), offers.iter().copied()), Some(0));
+        assert_eq!(choose_media_type(None, offers.iter().copied()), Some(0));
+        assert_eq!(choose_media_type(Some("text/css"), offers.iter().copied()), None);
     }
 }

@@ -58,7 +58,7 @@ pub fn reply(code: u16, content_type: HeaderValue, body: ReplyBody) -> Reply {
 }
 
 pub fn text(code: u16, text: impl Into<Bytes>) -> Reply {
-    let mut reply = reply(code, TEXT, ReplyBody::whole(vec![text.into()]));
+    let mut reply = reply(code, TEXT, ReplyBody::from_chunks(vec![text.into()]));
     reply.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     reply
 }
@@ -71,7 +71,7 @@ pub fn not_found(below_served: bool) -> Reply {
 /// A Status as JSON. (Kubernetes would use the requested encoding, but every client recognizes a JSON Status by its
 /// content type.)
 pub fn status(status: &Status) -> Reply {
-    let mut reply = reply(status.code, JSON, ReplyBody::whole(vec![Bytes::from(status.to_json())]));
+    let mut reply = reply(status.code, JSON, ReplyBody::from_chunks(vec![Bytes::from(status.to_json())]));
     let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     set_retry_after(&mut reply, seconds);
     add_warnings(&mut reply, &status.warnings);
@@ -122,5 +122,5 @@ pub(crate) fn is_terminated(response: &Reply) -> bool {
 /// A response with metrics.
 pub(crate) fn metrics(text: String) -> Reply {
     let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    reply(200, content_type, ReplyBody::whole(vec![text.into()]))
+    reply(200, content_type, ReplyBody::from_chunks(vec![text.into()]))
 }

@@ -104,7 +104,7 @@ async fn send_body(socket: Socket, mut body: ReplyBody, framing: Framing) {
         {
             return;
         }
-        while let Some(piece) = std::future::poll_fn(|cx| body.poll_piece(cx)).await {
+        while let Some(piece) = std::future::poll_fn(|cx| body.poll_chunk(cx)).await {
             if to_client.send(framing.to_message(piece)).await.is_err() {
                 return;
             }

@@ -16,10 +16,10 @@ use knarr_base::{Clock, Instant, SeededRng, WallTime};
 use knarr_gateway::authn::token::Signer;
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
-use knarr_gateway::proxy::Kubelets;
+use knarr_gateway::proxy::KubeletClient;
 use knarr_gateway::tls::{ServerTls, client_config};
 use knarr_gateway::{Config, Gateway, listen, native};
-use knarr_machinery::{Machinery, NoHooks, Parts};
+use knarr_machinery::{Dependencies, Machinery, NoHooks};
 use knarr_schema::CompiledKind;
 use knarr_store::{MemoryStore, Store};
 use knarr_value::types::TypeTable;
@@ -180,7 +180,7 @@ impl World {
         let clock = RealClock::new();
         let hub = Arc::new(Hub::new(store.clone(), clock.clone(), Limits::default()));
         let types = Arc::new(TypeTable::load(TYPES).expect("the committed table"));
-        let machinery = Machinery::new(Parts {
+        let machinery = Machinery::new(Dependencies {
             store,
             hub,
             clock: clock.clone(),
@@ -192,7 +192,7 @@ impl World {
         let compile = |doc: &Vec<u8>| CompiledKind::compile(doc, &types, &library).expect("a kind");
         machinery.add_kinds(kinds().iter().map(compile).collect());
         let kubelet_client = pki.client("kube-apiserver-kubelet-client", &["system:masters"]);
-        let kubelets = Kubelets {
+        let kubelets = KubeletClient {
             tls: client_config(pki.ca.as_bytes(), kubelet_client.certificate.as_bytes(), kubelet_client.key.as_bytes())
                 .expect("TLS"),
         };
@@ -210,7 +210,7 @@ impl World {
             request_timeout,
         };
         let gateway = Gateway::new(machinery.clone(), clock, config).expect("a gateway");
-        native::serve(&gateway);
+        native::register_routes(&gateway);
         let listener = listen::bind(address.parse().expect("an address")).expect("a port");
         let address = listener.local_addr().expect("bound");
         let tls = pki.server_tls();

@@ -78,7 +78,7 @@ impl Connection {
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(first * 1000 + random_below((last - first) * 1000))).await;
             let check = json_call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
-            if own.client.has_failed_over() && own.client.return_to_first(&check).await {
+            if own.client.has_failed_over() && own.client.try_failback(&check).await {
                 own.moved.notify_waiters();
             }
             own.returning.store(false, Ordering::Relaxed);
@@ -122,7 +122,7 @@ pub(crate) struct Fleet {
     nodes: RwLock<Vec<Arc<Node>>>,
     stats: Arc<WatchStats>,
     /// Microseconds by which the time of these nodes is ahead of the clock.
-    ahead: AtomicI64,
+    clock_offset_micros: AtomicI64,
     addresses: AtomicU32,
     /// The newest revision of a Lease.
     revision: AtomicU64,
@@ -154,7 +154,7 @@ impl Nodes {
             watches,
             nodes: RwLock::default(),
             stats: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
-            ahead: AtomicI64::new(0),
+            clock_offset_micros: AtomicI64::new(0),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
@@ -239,7 +239,7 @@ impl Nodes {
 
     /// Moves the nodes' time forward.
     pub fn advance_clock(&self, by: Duration) {
-        self.fleet.ahead.fetch_add(i64::try_from(by.as_micros()).unwrap_or(0), Ordering::Relaxed);
+        self.fleet.clock_offset_micros.fetch_add(i64::try_from(by.as_micros()).unwrap_or(0), Ordering::Relaxed);
     }
 
     pub fn stop(&self) {
@@ -264,10 +264,10 @@ impl Fleet {
 
     fn wall_time(&self) -> WallTime {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        WallTime(i64::try_from(now.as_micros()).unwrap_or(0) + self.ahead.load(Ordering::Relaxed))
+        WallTime(i64::try_from(now.as_micros()).unwrap_or(0) + self.clock_offset_micros.load(Ordering::Relaxed))
     }
 
-    pub fn now(&self) -> String {
+    pub fn now_rfc3339(&self) -> String {
         self.wall_time().rfc3339()
     }
 
@@ -411,7 +411,7 @@ impl Fleet {
         let path = format!("/api/v1/nodes/{}/status", self.plan.name.fill(node.number));
         let body = format!(
             r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True","lastHeartbeatTime":"{}"}}]}}}}"#,
-            self.now()
+            self.now_rfc3339()
         );
         let patch = Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
         // A lost report is repeated in the next round.

@@ -202,7 +202,7 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
 /// replaced.
 async fn send_pod_write(fleet: &Fleet, node: &Node, work: PodWrite) {
     while node.is_running() && !fleet.is_stopped() {
-        let call = build_request(&work, &fleet.now(), node.number);
+        let call = build_request(&work, &fleet.now_rfc3339(), node.number);
         let sent = {
             // The semaphore is never closed.
             let _permit = fleet.permits.acquire().await;

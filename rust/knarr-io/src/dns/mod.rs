@@ -81,8 +81,8 @@ impl DnsServer {
             let datagrams = UdpSocket::bind(address).await?;
             socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
             let streams = TcpListener::bind(datagrams.local_addr()?).await?;
-            self.spawn(Box::pin(serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
-            self.spawn(Box::pin(serve_streams(self.shared.clone(), streams)));
+            self.spawn(Box::pin(serve_udp(self.shared.clone(), Arc::new(datagrams))));
+            self.spawn(Box::pin(serve_tcp(self.shared.clone(), streams)));
             Ok(())
         })
     }
@@ -119,7 +119,7 @@ impl DnsServer {
     }
 }
 
-async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
+async fn serve_udp(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0u8; 4096];
     loop {
         // Ignore receive errors: they only report that an earlier client has gone.
@@ -138,7 +138,7 @@ async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     }
 }
 
-async fn serve_streams(shared: Arc<Shared>, listener: TcpListener) {
+async fn serve_tcp(shared: Arc<Shared>, listener: TcpListener) {
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(50)).await; // too many open files; some will be closed soon
@@ -148,13 +148,13 @@ async fn serve_streams(shared: Arc<Shared>, listener: TcpListener) {
         let Some(slot) = shared.streams.try_acquire(&client) else { continue };
         let shared = shared.clone();
         tokio::spawn(async move {
-            serve_stream(&shared, &client, stream).await.ok();
+            serve_tcp_connection(&shared, &client, stream).await.ok();
             drop(slot);
         });
     }
 }
 
-async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -> io::Result<()> {
+async fn serve_tcp_connection(shared: &Shared, client: &Client, mut stream: TcpStream) -> io::Result<()> {
     // Limit the send buffer, or the kernel would keep megabytes for each client that does not read.
     socket2::SockRef::from(&stream).set_send_buffer_size(MESSAGE_BYTES_MAX)?;
     loop {

@@ -181,12 +181,12 @@ impl Credentials {
         let trust = Trust::from_files(current);
         let mut config = current.client_config()?;
         config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
-        let error = match connect_with(config, address, stream).await {
+        let error = match connect_tls(config, address, stream).await {
             Ok(stream) => return Ok(Connection { stream, trust }),
             Err(error) => error,
         };
         let Some(legacy) = self.legacy().filter(|_| is_certificate_error(&error)) else { return Err(error) };
-        let stream = connect_with(legacy.client_config()?, address, connect_tcp(address).await?).await?;
+        let stream = connect_tls(legacy.client_config()?, address, connect_tcp(address).await?).await?;
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
 
@@ -214,7 +214,7 @@ async fn connect_tcp(address: &str) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn connect_with(config: ClientConfig, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
+async fn connect_tls(config: ClientConfig, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| TlsError(error.to_string()))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;

@@ -111,7 +111,7 @@ struct ChangeFeed {
     names: Vec<Str>,
     kinds: Vec<(WatchedKind, Arc<KindEntry>)>,
     /// The revision of the initial read. Changes up to it are skipped.
-    known: AtomicU64,
+    loaded_revision: AtomicU64,
     pending: Mutex<PendingChanges>,
     changed: Condvar,
     /// Makes `take` return even though no object has changed.
@@ -193,7 +193,7 @@ impl Cluster for LocalCluster {
                 from = [&last[..], b"\0"].concat().into();
             }
         }
-        self.feed.known.store(known.0, Ordering::Release);
+        self.feed.loaded_revision.store(known.0, Ordering::Release);
     }
 
     fn take(&self, limit: Duration, each: ObjectHandler<'_>) {
@@ -206,7 +206,7 @@ impl Cluster for LocalCluster {
             feed.woken.store(false, Ordering::Release);
             std::mem::take(&mut *pending)
         };
-        let known = Revision(feed.known.load(Ordering::Acquire));
+        let known = Revision(feed.loaded_revision.load(Ordering::Acquire));
         for (key, (_, record)) in changes.iter().filter(|(_, (revision, _))| *revision > known) {
             feed.deliver(key, record.as_deref(), each);
         }

@@ -240,7 +240,7 @@ impl Driver {
             if !self.runtime.block_on(self.cluster.write(term, write)) {
                 self.scheduler.forget(&assignment, self.clock.now());
                 let why = format!("cannot update {what}: it has changed, or the request was refused");
-                return self.report_failure(term, Failure::of_volumes(assignment, &why));
+                return self.report_failure(term, Failure::from_volume_error(assignment, &why));
             }
         }
     }

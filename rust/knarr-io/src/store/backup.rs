@@ -33,7 +33,7 @@ impl LocalStore {
                 break newest.0;
             }
             self.check_open()?;
-            self.shared.enqueue(|queue| queue.snapshot = true);
+            self.shared.enqueue(|queue| queue.snapshot_requested = true);
             std::thread::sleep(POLL_INTERVAL);
         };
         // Copy from an open handle, which stays readable if a newer snapshot replaces the file.

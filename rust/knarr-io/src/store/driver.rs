@@ -55,13 +55,13 @@ pub(crate) struct Queue {
     pub bytes: usize,
     pub closed: bool,
     /// A snapshot was requested.
-    pub snapshot: bool,
+    pub snapshot_requested: bool,
     /// History was compacted early, and may still be too large.
-    pub history: bool,
+    pub recheck_history: bool,
     /// A request for a new log segment. The channel receives the segment's number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
     /// A finished snapshot and its file size, which is None if the disk was full.
-    pub finished: Option<(Snapshot, SnapshotPin, Option<u64>)>,
+    pub finished_snapshot: Option<(Snapshot, SnapshotPin, Option<u64>)>,
 }
 
 impl Queue {
@@ -82,9 +82,9 @@ impl Queue {
             && self.reads.is_empty()
             && self.inputs.is_empty()
             && self.changes.is_empty()
-            && self.finished.is_none()
-            && !self.snapshot
-            && !self.history
+            && self.finished_snapshot.is_none()
+            && !self.snapshot_requested
+            && !self.recheck_history
             && self.roll.is_none()
     }
 }
@@ -200,7 +200,7 @@ impl Driver {
             acknowledgements.into_iter().for_each(|answer: oneshot::Sender<()>| {
                 let _ = answer.send(()); // the sender may have disconnected
             });
-            if let Some((snapshot, pin, bytes)) = work.finished {
+            if let Some((snapshot, pin, bytes)) = work.finished_snapshot {
                 if let Err(error) = self.replica.end_snapshot(&snapshot, pin, bytes) {
                     log_and_abort("cannot release the log", &error);
                 }
@@ -212,7 +212,7 @@ impl Driver {
                     self.replica.roll_log().unwrap_or_else(|error| log_and_abort("cannot begin a segment", &error));
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
-            self.start_tasks(work.snapshot);
+            self.start_tasks(work.snapshot_requested);
             self.publish_status(passed > 0);
             if work.closed {
                 self.transfer_leadership(tick);

@@ -65,7 +65,7 @@ impl Maintenance {
                         Err(error) => log_and_abort("cannot write a snapshot", &error),
                     };
                     snapshot_failed = bytes.is_none();
-                    self.shared.enqueue(|queue| queue.finished = Some((snapshot, pin, bytes)));
+                    self.shared.enqueue(|queue| queue.finished_snapshot = Some((snapshot, pin, bytes)));
                 }
                 Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
                 Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return,
@@ -141,7 +141,7 @@ impl Maintenance {
         std::thread::sleep(COMPACTION_PAUSE);
         self.shared.history_full.store(false, Ordering::SeqCst);
         // Wake the Raft thread to check the history's size again; it would not do so while idle.
-        self.shared.enqueue(|queue| queue.history |= due.iter().any(Option::is_some));
+        self.shared.enqueue(|queue| queue.recheck_history |= due.iter().any(Option::is_some));
     }
 
     /// Creates the next segment in advance. A temporary error is ignored here, and reported when the segment is needed.

@@ -31,7 +31,7 @@ impl LocalStore {
         };
         for _ in 0..SNAPSHOTS_MAX {
             let ended = shared.counters.snapshots_ended.load(Ordering::SeqCst);
-            shared.enqueue(|queue| queue.snapshot = true);
+            shared.enqueue(|queue| queue.snapshot_requested = true);
             while shared.counters.snapshots_ended.load(Ordering::SeqCst) == ended {
                 self.check_open()?;
                 std::thread::sleep(POLL_INTERVAL);

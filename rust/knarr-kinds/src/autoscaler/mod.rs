@@ -21,8 +21,8 @@ pub const NATIVES: Natives = Natives {
     defaults: &[("autoscalerBehavior", versions::default_behavior)],
     steps: &[
         ("autoscalerV2", |hpa, _| versions::to_v2(hpa)),
-        ("autoscalerAsRead", versions::round_trip),
-        ("autoscalerStatusAsRead", versions::round_trip_status),
+        ("autoscalerAsRead", versions::normalize_via_v2),
+        ("autoscalerStatusAsRead", versions::normalize_status_via_v2),
     ],
     cells: &[("autoscaler.reference", cells::reference_cell), ("autoscaler.metrics", cells::metrics_cell)],
     conversions: &[("autoscalerV1", Conversion { to_stored: versions::to_v2, from_stored: versions::to_v1 })],

@@ -118,16 +118,16 @@ const SOURCES: [MetricSource; 5] = [
 ];
 
 /// Normalizes a v1 object by a round trip through v2. Annotations for fields that an update may not change are kept.
-pub fn round_trip(hpa: &mut Value, old: Option<&Value>) {
-    round_trip_keeping(hpa, old, [CURRENT, CONDITIONS]);
+pub fn normalize_via_v2(hpa: &mut Value, old: Option<&Value>) {
+    normalize_keeping_annotations(hpa, old, [CURRENT, CONDITIONS]);
 }
 
 /// Normalizes a v1 object on a status update.
-pub fn round_trip_status(hpa: &mut Value, old: Option<&Value>) {
-    round_trip_keeping(hpa, old, [METRICS, BEHAVIOR]);
+pub fn normalize_status_via_v2(hpa: &mut Value, old: Option<&Value>) {
+    normalize_keeping_annotations(hpa, old, [METRICS, BEHAVIOR]);
 }
 
-fn round_trip_keeping(hpa: &mut Value, old: Option<&Value>, v2_annotations: [&str; 2]) {
+fn normalize_keeping_annotations(hpa: &mut Value, old: Option<&Value>, v2_annotations: [&str; 2]) {
     for name in v2_annotations {
         let place = ["metadata", "annotations", name];
         match old.and_then(|old| old.path(&place)).cloned() {
@@ -151,7 +151,7 @@ pub fn default_behavior(spec: &mut Value) {
         ("scaleUp", Value::Int(0), vec![policy("Pods", 4), everything.clone()]),
         ("scaleDown", Value::Null, vec![everything]),
     ] {
-        let rules = field_map(behavior, way);
+        let rules = get_or_insert_map(behavior, way);
         for (name, value) in
             [("stabilizationWindowSeconds", window), ("selectPolicy", "Max".into()), ("policies", policies.into())]
         {
@@ -168,7 +168,7 @@ pub fn to_v2(hpa: &mut Value) {
         let text = v2_annotations.remove(name)?;
         Some(json::parse(text.as_str()?.as_bytes()).ok()?.value)
     };
-    let spec = field_map(hpa, "spec");
+    let spec = get_or_insert_map(hpa, "spec");
     let mut metrics: Vec<Value> = parsed(METRICS).and_then(|found| metrics_to_v2(&found, false)).unwrap_or_default();
     if let Some(percent) = spec.remove("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null()) {
         metrics.push(cpu_metric(&percent));
@@ -180,7 +180,7 @@ pub fn to_v2(hpa: &mut Value) {
     if let Some(behavior) = parsed(BEHAVIOR).as_ref().and_then(behavior_from_go) {
         spec.insert("behavior", behavior);
     }
-    let status = field_map(hpa, "status");
+    let status = get_or_insert_map(hpa, "status");
     let mut current = match status.remove("currentCPUUtilizationPercentage") {
         None | Some(Value::Null) => Vec::new(),
         Some(percent) => vec![value!({
@@ -204,7 +204,7 @@ pub fn to_v1(hpa: &mut Value) {
     let mut v2_annotations = take_annotations(hpa);
     v2_annotations.clear();
     let mut annotate = |name: &str, value: Value| drop(v2_annotations.insert(name, value.to_string()));
-    let spec = field_map(hpa, "spec");
+    let spec = get_or_insert_map(hpa, "spec");
     let metrics = into_list(spec.remove("metrics"));
     let utilization = |metric: &Value, of: &str| {
         let of_cpu = metric.str_at(&["type"]) == "Resource" && metric.str_at(&["resource", "name"]) == "cpu";
@@ -224,7 +224,7 @@ pub fn to_v1(hpa: &mut Value) {
     if let Some(behavior) = spec.remove("behavior").filter(|behavior| !behavior.is_null()) {
         annotate(BEHAVIOR, behavior_to_go(&behavior));
     }
-    let status = field_map(hpa, "status");
+    let status = get_or_insert_map(hpa, "status");
     let current = into_list(status.remove("currentMetrics"));
     if let Some(percent) = current.iter().rev().find_map(|metric| utilization(metric, "current")) {
         status.insert("currentCPUUtilizationPercentage", percent);
@@ -246,7 +246,7 @@ pub fn to_v1(hpa: &mut Value) {
         order.iter().position(|known| *known == name).unwrap_or(order.len())
     });
     if !v2_annotations.is_empty() {
-        let annotations = field_map(hpa.make_map().entry("metadata"), "annotations");
+        let annotations = get_or_insert_map(hpa.make_map().entry("metadata"), "annotations");
         for (name, text) in v2_annotations {
             annotations.insert(name, text);
         }
@@ -272,7 +272,7 @@ fn take_annotations(hpa: &mut Value) -> Map {
 }
 
 /// Returns the map in a field, creating it if it is missing.
-fn field_map<'v>(value: &'v mut Value, name: &str) -> &'v mut Map {
+fn get_or_insert_map<'v>(value: &'v mut Value, name: &str) -> &'v mut Map {
     value.make_map().entry(name).make_map()
 }
 

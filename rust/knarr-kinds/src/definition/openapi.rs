@@ -97,7 +97,7 @@ fn validate_schema(
     context: SchemaContext<'_>,
     errors: &mut Vec<FieldError>,
 ) {
-    validate_supported(schema, path, context, errors);
+    reject_unsupported_keywords(schema, path, context, errors);
     let additional = schema.get("additionalProperties").filter(|inner| !inner.is_null());
     if let Some(additional) = additional {
         if properties(schema).next().is_some() && *additional != Value::Bool(true) {
@@ -139,7 +139,12 @@ fn validate_schema(
 }
 
 /// Rejects the JSON Schema keywords that Kubernetes does not support.
-fn validate_supported(schema: &Value, path: &Path<'_>, context: SchemaContext<'_>, errors: &mut Vec<FieldError>) {
+fn reject_unsupported_keywords(
+    schema: &Value,
+    path: &Path<'_>,
+    context: SchemaContext<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let kind = text(schema, "type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
         errors.push(FieldError::not_supported(path.child("type"), kind, &TYPES));

@@ -185,7 +185,7 @@ impl RuleCompiler<'_> {
                 }
                 None => {}
             }
-            if rule.is_transition() {
+            if rule.is_transition_rule() {
                 if let Some(within) = &context.uncorrelated {
                     let detail =
                         format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {within}");

@@ -74,7 +74,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
             check_columns(version, &here.field("additionalPrinterColumns"), errors);
         }
         if !fields {
-            check_selectable(version, &here.field("selectableFields"), errors);
+            validate_selectable_fields(version, &here.field("selectableFields"), errors);
         }
     }
     let shown = || match all {
@@ -104,7 +104,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
         check_columns(first, &path.field("additionalPrinterColumns"), errors);
     }
     if fields {
-        check_selectable(first, &path.field("selectableFields"), errors);
+        validate_selectable_fields(first, &path.field("selectableFields"), errors);
     }
 }
 
@@ -271,7 +271,7 @@ fn type_at_path(root: &Node, json_path: &str) -> Result<knarr_schema::custom::no
     Ok(node.kind)
 }
 
-fn check_selectable(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_selectable_fields(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     use knarr_schema::custom::node::Kind;
     const MAX: usize = 8;
     let fields = list(version, "selectableFields");

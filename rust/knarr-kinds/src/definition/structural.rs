@@ -12,7 +12,7 @@ use super::is_true;
 use crate::{list, required_or_invalid, text};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Level {
+enum SchemaLevel {
     Root,
     Item,
     Field,
@@ -21,7 +21,7 @@ enum Level {
 /// Returns the reasons why a schema is not structural, in Kubernetes' order.
 pub fn structural_errors(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    validate_invariants(schema, Level::Root, path, &mut errors);
+    validate_invariants(schema, SchemaLevel::Root, path, &mut errors);
     // As in Kubernetes, check completeness only for the root's combinators.
     validate_completeness(schema, schema, path, path, &mut errors);
     errors.sort_by_cached_key(ToString::to_string);
@@ -38,23 +38,23 @@ pub fn subschema<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
     schema.get(name).filter(|inner| inner.as_map().is_some())
 }
 
-fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_invariants(schema: &Value, level: SchemaLevel, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let kind = text(schema, "type");
     match subschema(schema, "items") {
-        Some(items) => validate_invariants(items, Level::Item, &path.field("items"), errors),
+        Some(items) => validate_invariants(items, SchemaLevel::Item, &path.field("items"), errors),
         None if kind == "array" => errors.push(FieldError::required(path.child("items"), "must be specified")),
         None => {}
     }
     for (name, inner) in properties(schema) {
-        validate_invariants(inner, Level::Field, &path.field("properties").key(name), errors);
+        validate_invariants(inner, SchemaLevel::Field, &path.field("properties").key(name), errors);
     }
     let additional = schema.get("additionalProperties").filter(|inner| !inner.is_null());
     if let Some(additional) = additional {
-        if level == Level::Root {
+        if level == SchemaLevel::Root {
             errors.push(FieldError::forbidden(path.child("additionalProperties"), "must not be used at the root"));
         }
         if additional.as_map().is_some() {
-            validate_invariants(additional, Level::Field, &path.field("additionalProperties"), errors);
+            validate_invariants(additional, SchemaLevel::Field, &path.field("additionalProperties"), errors);
         }
     }
     let [preserve, embedded, int_or_string] =
@@ -75,9 +75,9 @@ fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &m
         errors.push(required_or_invalid(type_path.clone(), kind, detail));
     } else if kind.is_empty() && !int_or_string && !preserve {
         let detail = match level {
-            Level::Root => "must not be empty at the root",
-            Level::Item => "must not be empty for specified array items",
-            Level::Field => "must not be empty for specified object fields",
+            SchemaLevel::Root => "must not be empty at the root",
+            SchemaLevel::Item => "must not be empty for specified array items",
+            SchemaLevel::Field => "must not be empty for specified object fields",
         };
         errors.push(FieldError::required(type_path.as_str(), detail));
     }
@@ -85,10 +85,10 @@ fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &m
         let detail = "must not be used if x-kubernetes-embedded-resource is set";
         errors.push(FieldError::forbidden(path.child("additionalProperties"), detail));
     }
-    if level == Level::Root && !kind.is_empty() && kind != "object" {
+    if level == SchemaLevel::Root && !kind.is_empty() && kind != "object" {
         errors.push(FieldError::invalid(type_path, kind, "must be object at the root"));
     }
-    validate_resource_fields(schema, level, level == Level::Root || embedded, path, errors);
+    validate_resource_fields(schema, level, level == SchemaLevel::Root || embedded, path, errors);
     if embedded && !preserve && properties(schema).next().is_none() {
         let detail =
             "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
@@ -97,7 +97,13 @@ fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &m
 }
 
 /// Validates the schemas of apiVersion, kind and metadata.
-fn validate_resource_fields(schema: &Value, level: Level, object: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_resource_fields(
+    schema: &Value,
+    level: SchemaLevel,
+    object: bool,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let at = path.field("properties");
     for name in ["kind", "apiVersion"] {
         let Some(inner) = schema.path(&["properties", name]).filter(|_| object) else { continue };
@@ -115,7 +121,7 @@ fn validate_resource_fields(schema: &Value, level: Level, object: bool, path: &P
         "properties" => properties(metadata).all(|(name, _)| matches!(name, "name" | "generateName")),
         _ => is_unset(inner) || *inner == Value::Bool(false),
     };
-    if level == Level::Root && !metadata.entries().all(|(name, inner)| harmless(name, inner)) {
+    if level == SchemaLevel::Root && !metadata.entries().all(|(name, inner)| harmless(name, inner)) {
         let detail = "must not specify anything other than name and generateName, but metadata is implicitly specified";
         errors.push(FieldError::forbidden(here.text(), detail));
     }
@@ -134,12 +140,12 @@ fn validate_combinators(schema: &Value, skip: bool, skip_nested: bool, path: &Pa
         for (index, one) in list(schema, name).iter().enumerate() {
             if name != "anyOf" || !skip {
                 let skip = name == "allOf" && index == 0 && skip_nested;
-                validate_nested(one, skip, &path.field(name).index(index), errors);
+                validate_combinator_subschema(one, skip, &path.field(name).index(index), errors);
             }
         }
     }
     if let Some(not) = subschema(schema, "not") {
-        validate_nested(not, false, &path.field("not"), errors);
+        validate_combinator_subschema(not, false, &path.field("not"), errors);
     }
     let given = text(schema, "pattern");
     let too_large = |given| pattern::compile(given, pattern::COMPILED_BYTES_MAX).err();
@@ -153,16 +159,16 @@ fn validate_combinators(schema: &Value, skip: bool, skip_nested: bool, path: &Pa
 }
 
 /// Validates a schema inside a combinator, which may only constrain values.
-fn validate_nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_combinator_subschema(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const EMPTY: &str = "must be empty to be structural";
     const UNDEFINED: &str = "must be undefined to be structural";
     const FALSE: &str = "must be false to be structural";
     validate_combinators(schema, skip, false, path, errors);
     if let Some(items) = subschema(schema, "items") {
-        validate_nested(items, false, &path.field("items"), errors);
+        validate_combinator_subschema(items, false, &path.field("items"), errors);
     }
     for (name, inner) in properties(schema) {
-        validate_nested(inner, false, &path.field("properties").key(name), errors);
+        validate_combinator_subschema(inner, false, &path.field("properties").key(name), errors);
     }
     let forbidden = [
         ("type", EMPTY),
@@ -202,15 +208,15 @@ fn validate_completeness(
 ) {
     for name in ["allOf", "anyOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
-            validate_mentioned_fields(one, Some(structure), at, &by.field(name).index(index), errors);
+            validate_fields_declared(one, Some(structure), at, &by.field(name).index(index), errors);
         }
     }
     if let Some(not) = subschema(schema, "not") {
-        validate_mentioned_fields(not, Some(structure), at, &by.field("not"), errors);
+        validate_fields_declared(not, Some(structure), at, &by.field("not"), errors);
     }
 }
 
-fn validate_mentioned_fields(
+fn validate_fields_declared(
     schema: &Value,
     structure: Option<&Value>,
     at: &Path<'_>,
@@ -223,11 +229,11 @@ fn validate_mentioned_fields(
     };
     validate_completeness(schema, structure, at, by, errors);
     if let Some(items) = subschema(schema, "items") {
-        validate_mentioned_fields(items, subschema(structure, "items"), &at.field("items"), &by.field("items"), errors);
+        validate_fields_declared(items, subschema(structure, "items"), &at.field("items"), &by.field("items"), errors);
     }
     for (name, inner) in properties(schema) {
         let below = structure.path(&["properties", name]);
         let (at, by) = (at.field("properties"), by.field("properties"));
-        validate_mentioned_fields(inner, below, &at.key(name), &by.key(name), errors);
+        validate_fields_declared(inner, below, &at.key(name), &by.key(name), errors);
     }
 }

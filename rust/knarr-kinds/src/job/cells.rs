@@ -53,6 +53,6 @@ pub fn suspended_cell(row: &Row<'_>) -> Value {
 pub fn last_schedule_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["status", "lastScheduleTime"]) {
         None | Some(Value::Null) => "<none>".into(),
-        Some(_) => cells::since_cell(row),
+        Some(_) => cells::time_since_cell(row),
     }
 }

@@ -30,22 +30,22 @@ pub struct Fields {
     pub both_days: bool,
 }
 
-struct Bounds {
+struct FieldBounds {
     min: u64,
     max: u64,
     /// Names for the values from `min` upward, such as `jan` or `sun`.
     names: &'static [&'static str],
 }
 
-const MINUTES: Bounds = Bounds { min: 0, max: 59, names: &[] };
-const HOURS: Bounds = Bounds { min: 0, max: 23, names: &[] };
-const DAYS: Bounds = Bounds { min: 1, max: 31, names: &[] };
-const MONTHS: Bounds = Bounds {
+const MINUTES: FieldBounds = FieldBounds { min: 0, max: 59, names: &[] };
+const HOURS: FieldBounds = FieldBounds { min: 0, max: 23, names: &[] };
+const DAYS: FieldBounds = FieldBounds { min: 1, max: 31, names: &[] };
+const MONTHS: FieldBounds = FieldBounds {
     min: 1,
     max: 12,
     names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
 };
-const WEEKDAYS: Bounds = Bounds { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
+const WEEKDAYS: FieldBounds = FieldBounds { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
 
 /// The expansions of shorthands such as `@hourly`.
 const SHORTHANDS: &[(&str, &str)] = &[
@@ -98,18 +98,18 @@ impl Fields {
         let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
         };
-        let (minutes, _) = MINUTES.bits(minute)?;
-        let (hours, _) = HOURS.bits(hour)?;
-        let (days, any_day) = DAYS.bits(day)?;
-        let (months, _) = MONTHS.bits(month)?;
-        let (weekdays, any_weekday) = WEEKDAYS.bits(weekday)?;
+        let (minutes, _) = MINUTES.parse_bit_set(minute)?;
+        let (hours, _) = HOURS.parse_bit_set(hour)?;
+        let (days, any_day) = DAYS.parse_bit_set(day)?;
+        let (months, _) = MONTHS.parse_bit_set(month)?;
+        let (weekdays, any_weekday) = WEEKDAYS.parse_bit_set(weekday)?;
         Ok(Fields { minutes, hours, days, months, weekdays, both_days: any_day || any_weekday })
     }
 }
 
-impl Bounds {
+impl FieldBounds {
     /// Parses a cron field into a bit set. Also returns whether the field contains a wildcard.
-    fn bits(&self, field: &str) -> Result<(u64, bool), String> {
+    fn parse_bit_set(&self, field: &str) -> Result<(u64, bool), String> {
         let (mut bits, mut star) = (0, false);
         for range in field.split(',').filter(|range| !range.is_empty()) {
             let (some, any) = self.parse_range(range)?;

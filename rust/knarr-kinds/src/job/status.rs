@@ -45,7 +45,7 @@ impl StatusUpdate<'_> {
         self.new.get(field).is_some_and(|value| !value.is_null())
     }
 
-    fn invalid(&self, field: &str, detail: impl Into<String>) -> FieldError {
+    fn invalid_error(&self, field: &str, detail: impl Into<String>) -> FieldError {
         let value = self.new.get(field).cloned().unwrap_or_default();
         FieldError::invalid(self.path.child(field), to_go_struct(&value, field), detail)
     }
@@ -55,7 +55,7 @@ impl StatusUpdate<'_> {
         FieldError::invalid(self.path.child(field), Value::Int(self.counter_value(field)), detail)
     }
 
-    fn required(&self, field: &str, detail: &str) -> FieldError {
+    fn required_error(&self, field: &str, detail: &str) -> FieldError {
         FieldError::required(self.path.child(field), detail)
     }
 
@@ -74,10 +74,10 @@ pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     };
     for field in ["active", "succeeded", "failed", "ready", "terminating"] {
         if update.counter_value(field) < 0 {
-            errors.push(update.invalid(field, "must be greater than or equal to 0"));
+            errors.push(update.invalid_error(field, "must be greater than or equal to 0"));
         }
     }
-    validate_uncounted(&update, errors);
+    validate_uncounted_pods(&update, errors);
     validate_terminal_conditions(&update, errors);
     validate_finished(&update, errors);
     validate_indexes(&update, errors);
@@ -85,7 +85,7 @@ pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_monotonic(&update, errors);
 }
 
-fn validate_uncounted(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
+fn validate_uncounted_pods(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let (pods, path) = (update.new.get("uncountedTerminatedPods").unwrap_or(&NULL), &update.path);
     let path = path.field("uncountedTerminatedPods");
     let mut seen = std::collections::BTreeSet::new();
@@ -119,17 +119,17 @@ fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<Fiel
     if complete_changed || update.field_changed("completionTime") {
         if has_completion_time && !complete {
             let detail = "cannot set completionTime when there is no Complete=True condition";
-            errors.push(update.invalid("completionTime", detail));
+            errors.push(update.invalid_error("completionTime", detail));
         }
         if !has_completion_time && complete {
-            errors.push(update.required("completionTime", "completionTime is required for Complete jobs"));
+            errors.push(update.required_error("completionTime", "completionTime is required for Complete jobs"));
         }
     }
     // Canonical times can be compared as text.
     let reversed = text(update.new, "completionTime") < text(update.new, "startTime");
     if (update.field_changed("startTime") || update.field_changed("completionTime")) && has_completion_time && reversed
     {
-        errors.push(update.invalid("completionTime", "must be equal to or after `startTime`"));
+        errors.push(update.invalid_error("completionTime", "must be equal to or after `startTime`"));
     }
     if (update.condition_changed("Failed") || update.field_changed("failedIndexes"))
         && update.has_condition("Failed")
@@ -155,20 +155,20 @@ fn validate_finished(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     }
     let ended = !TERMINAL_CONDITIONS.iter().any(|condition| update.had_condition(condition));
     if (ended || update.field_changed("active")) && update.counter_value("active") > 0 {
-        errors.push(update.invalid("active", "active>0 is invalid for finished job"));
+        errors.push(update.invalid_error("active", "active>0 is invalid for finished job"));
     }
     let never_starts = update.spec.get("suspend").and_then(Value::as_bool) == Some(true)
         && update.spec.get("completions").and_then(Value::as_i64) == Some(0);
     if (ended || update.field_changed("startTime")) && !never_starts && !update.has_field("startTime") {
-        errors.push(update.required("startTime", "startTime is required for finished job"));
+        errors.push(update.required_error("startTime", "startTime is required for finished job"));
     }
     let pods = update.new.get("uncountedTerminatedPods").unwrap_or(&NULL);
     let left = ["succeeded", "failed"].iter().any(|field| !list(pods, field).is_empty());
     if (ended || update.field_changed("uncountedTerminatedPods")) && left {
-        errors.push(update.invalid("uncountedTerminatedPods", "must be empty for finished job"));
+        errors.push(update.invalid_error("uncountedTerminatedPods", "must be empty for finished job"));
     }
     if (ended || update.field_changed("terminating")) && update.counter_value("terminating") > 0 {
-        errors.push(update.invalid("terminating", "terminating>0 is invalid for finished job"));
+        errors.push(update.invalid_error("terminating", "terminating>0 is invalid for finished job"));
     }
 }
 
@@ -179,33 +179,33 @@ fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let (completed, failed) = (text(update.new, "completedIndexes"), text(update.new, "failedIndexes"));
     if update.field_changed("completedIndexes") {
         if let Some(Err(message)) = completions.map(|n| count_indexes(completed, n)) {
-            errors.push(update.invalid("completedIndexes", format!("error parsing completedIndexes: {message}")));
+            errors.push(update.invalid_error("completedIndexes", format!("error parsing completedIndexes: {message}")));
         }
         if !completed.is_empty() && !indexed {
             let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
-            errors.push(update.invalid("completedIndexes", detail));
+            errors.push(update.invalid_error("completedIndexes", detail));
         }
     }
     if update.field_changed("failedIndexes") {
         if let (true, Some(Err(message))) = (limited, completions.map(|n| count_indexes(failed, n))) {
-            errors.push(update.invalid("failedIndexes", format!("error parsing failedIndexes: {message}")));
+            errors.push(update.invalid_error("failedIndexes", format!("error parsing failedIndexes: {message}")));
         }
         if !limited && update.has_field("failedIndexes") {
             let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
-            errors.push(update.invalid("failedIndexes", detail));
+            errors.push(update.invalid_error("failedIndexes", detail));
         }
     }
     if let (Some(completions), true) =
         (completions, update.field_changed("failedIndexes") || update.field_changed("completedIndexes"))
-        && let Some(index) = common_index(completed, failed, completions)
+        && let Some(index) = first_shared_index(completed, failed, completions)
     {
         let detail = format!("failedIndexes and completedIndexes overlap at index: {index}");
-        errors.push(update.invalid("failedIndexes", detail));
+        errors.push(update.invalid_error("failedIndexes", detail));
     }
 }
 
 /// The first index that is in both lists; invalid intervals are ignored.
-fn common_index(completed: &str, failed: &str, completions: i64) -> Option<i64> {
+fn first_shared_index(completed: &str, failed: &str, completions: i64) -> Option<i64> {
     let read = |indexes: &str| -> Vec<(i64, i64)> {
         indexes.split(',').filter_map(|interval| parse_interval(interval, completions).ok()).collect()
     };
@@ -228,7 +228,7 @@ fn validate_success_criteria(update: &StatusUpdate<'_>, errors: &mut Vec<FieldEr
     if (update.field_changed("ready") || update.field_changed("active"))
         && update.counter_value("ready") > update.counter_value("active")
     {
-        errors.push(update.invalid("ready", "cannot set more ready pods than active"));
+        errors.push(update.invalid_error("ready", "cannot set more ready pods than active"));
     }
     let met = update.has_condition("SuccessCriteriaMet");
     if met && update.has_condition("Failed") {
@@ -263,7 +263,7 @@ fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     }
     let old = |field: &str| !is_unset(update.old.get(field).unwrap_or(&NULL));
     if update.has_field("completionTime") && old("completionTime") && update.field_changed("completionTime") {
-        errors.push(update.invalid("completionTime", "field is immutable"));
+        errors.push(update.invalid_error("completionTime", "field is immutable"));
     }
     let resumed = update.had_condition("Suspended")
         && list(update.new, "conditions")
@@ -271,7 +271,7 @@ fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
             .any(|c| text(c, "type") == "Suspended" && text(c, "status") == "False");
     let suspended = update.spec.get("suspend").and_then(Value::as_bool) == Some(true);
     if update.field_changed("startTime") && old("startTime") && !resumed && !suspended {
-        errors.push(update.required("startTime", "startTime cannot be removed for unsuspended job"));
+        errors.push(update.required_error("startTime", "startTime cannot be removed for unsuspended job"));
     }
     if update.had_condition("SuccessCriteriaMet") && !update.has_condition("SuccessCriteriaMet") {
         errors.push(update.invalid_conditions("cannot disable the SuccessCriteriaMet=True condition"));

@@ -38,15 +38,15 @@ pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::forbidden(path.key(key).text(), format!("may not {verb} {what}")));
         }
     }
-    check_values(scope, &path, errors);
+    validate_annotation_values(scope, &path, errors);
 }
 
 /// Checks a pod template. Kubernetes' errors omit `metadata` here.
 pub fn validate_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    check_values(scope, &scope.path.field("annotations"), errors);
+    validate_annotation_values(scope, &scope.path.field("annotations"), errors);
 }
 
-fn check_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_annotation_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
     let mut containers: Option<BTreeSet<&str>> = None;
     for (key, value) in annotations(scope.value) {

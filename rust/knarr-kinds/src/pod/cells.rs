@@ -5,7 +5,7 @@ use knarr_schema::table::cells::number;
 use knarr_schema::table::{Row, time_since};
 use knarr_value::Value;
 
-struct Summary {
+struct PodStatusSummary {
     ready: usize,
     total: usize,
     reason: String,
@@ -30,7 +30,7 @@ fn exit_reason(prefix: &str, terminated: &Value) -> String {
     }
 }
 
-fn summarize(pod: &Value) -> Summary {
+fn summarize(pod: &Value) -> PodStatusSummary {
     let phase = pod.str_at(&["status", "phase"]);
     let own_reason = pod.str_at(&["status", "reason"]);
     let mut reason = if own_reason.is_empty() { phase } else { own_reason }.to_owned();
@@ -52,10 +52,10 @@ fn summarize(pod: &Value) -> Summary {
         let count = number(status, &["restartCount"]);
         let finished = status.str_at(&["lastState", "terminated", "finishedAt"]);
         restarts += count;
-        keep_latest(&mut last, finished);
+        update_latest_time(&mut last, finished);
         if sidecar {
             sidecar_restarts += count;
-            keep_latest(&mut sidecar_last, finished);
+            update_latest_time(&mut sidecar_last, finished);
         }
         let terminated = status.path(&["state", "terminated"]);
         if terminated.is_some_and(|t| number(t, &["exitCode"]) == 0) {
@@ -80,7 +80,7 @@ fn summarize(pod: &Value) -> Summary {
         let mut running = false;
         for status in pod.list_at(&["status", "containerStatuses"]).iter().rev() {
             restarts += number(status, &["restartCount"]);
-            keep_latest(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
+            update_latest_time(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
             let waiting = status.str_at(&["state", "waiting", "reason"]);
             if !waiting.is_empty() {
                 reason = waiting.to_owned();
@@ -103,10 +103,10 @@ fn summarize(pod: &Value) -> Summary {
             reason = "Terminating".into();
         }
     }
-    Summary { ready, total, reason, restarts, last_restart: last }
+    PodStatusSummary { ready, total, reason, restarts, last_restart: last }
 }
 
-fn keep_latest(last: &mut String, at: &str) {
+fn update_latest_time(last: &mut String, at: &str) {
     if at > last.as_str() {
         *last = at.to_owned();
     }

@@ -12,7 +12,7 @@ use crate::{index_by_field, list, text};
 
 /// Checks a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
 /// containers do not change.
-pub fn validate_added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_containers_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let containers = ["containers", "initContainers"].into_iter().flat_map(|field| list(scope.value, field));
     let others: BTreeSet<&str> = containers.map(|container| text(container, "name")).collect();
     let path = scope.path.field("ephemeralContainers");

@@ -31,7 +31,7 @@ use knarr_value::Value;
 use crate::{build_plugin, list};
 
 pub use resources::{
-    allows_overcommit, check_limits, is_standard_quota, validate_amount, validate_amounts,
+    allows_overcommit, check_limits, is_standard_quota_resource, validate_amount, validate_amounts,
     validate_container_resource_name, validate_resource_name,
 };
 pub use warnings::{deprecated_label_warning, warn_about_required_node_term};
@@ -57,7 +57,7 @@ pub const NATIVES: Natives = Natives {
         ("hostSysctls", Rule::Plain(spec::validate_host_sysctls)),
         ("labelKeys", Rule::Plain(label_keys::validate_label_keys)),
         ("overhead", Rule::Plain(resources::validate_overhead)),
-        ("withinPodResources", Rule::Plain(resources::validate_within_pod)),
+        ("withinPodResources", Rule::Plain(resources::validate_containers_fit_pod)),
         ("ephemeralClaimNames", Rule::Plain(volumes::validate_ephemeral_claim_names)),
         ("profileAnnotations", Rule::Plain(profiles::validate_annotations_match)),
         ("windowsUserName", Rule::Plain(windows::validate_user_name)),
@@ -86,7 +86,7 @@ pub const NATIVES: Natives = Natives {
         ("fieldRef", Rule::With(|given| rule_with_args(given, references::validate_field_ref))),
         ("resourceFieldRef", Rule::With(|given| rule_with_args(given, references::validate_resource_field_ref))),
         ("portNumberOrName", Rule::Plain(references::validate_port)),
-        ("ephemeralContainers", Rule::Plain(ephemeral::validate_added)),
+        ("ephemeralContainers", Rule::Plain(ephemeral::validate_containers_update)),
         ("ephemeralNotStatic", Rule::Plain(ephemeral::validate_not_static)),
         ("podAnnotations", Rule::Plain(annotations::validate_pod)),
         ("templateAnnotations", Rule::Plain(annotations::validate_template)),

@@ -34,7 +34,7 @@ fn is_windows(spec: &Value) -> bool {
 }
 
 /// The key and profile of a container's AppArmor annotation, unless it only repeats the pod's profile.
-pub fn own_apparmor_annotation(
+pub fn container_apparmor_override(
     annotations: &Value,
     spec: &Value,
     container: &Value,
@@ -57,7 +57,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
         let containers = list(spec, field).iter().enumerate();
         for (index, container) in containers.filter(|(_, container)| find_profile(container, APPARMOR_FIELD).is_none())
         {
-            let profile = own_apparmor_annotation(annotations, spec, container).and_then(|(_, profile)| profile);
+            let profile = container_apparmor_override(annotations, spec, container).and_then(|(_, profile)| profile);
             missing.extend(profile.filter(is_valid).map(|profile| (field, index, profile)));
         }
     }

@@ -44,7 +44,7 @@ fn is_object_count(name: &str) -> bool {
 }
 
 /// Whether the name is a built-in quota resource, which needs no domain prefix.
-pub fn is_standard_quota(name: &str) -> bool {
+pub fn is_standard_quota_resource(name: &str) -> bool {
     let of_containers = |name: &str| matches!(name, "cpu" | "memory" | "ephemeral-storage");
     let asked = name.strip_prefix("requests.");
     of_containers(name)
@@ -86,7 +86,7 @@ pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldErro
     if errors.len() > before {
         return false;
     }
-    if !name.contains('/') && !is_standard_quota(name) && name != "storage" {
+    if !name.contains('/') && !is_standard_quota_resource(name) && name != "storage" {
         errors.push(FieldError::invalid(path, name, "must be a standard resource type or fully qualified"));
     }
     errors.len() == before
@@ -251,7 +251,7 @@ pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that the containers fit within the pod-level resources. The group's root must be the PodSpec.
-pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_containers_fit_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(parse_quantity);
     for which in ["requests", "limits"] {

@@ -12,13 +12,13 @@ use super::references::{ReferenceOptions, validate_field_ref, validate_resource_
 use crate::{index_by_field, list, text};
 
 /// The pod's volumes that the mounts or devices refer to, by name.
-fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
+fn referenced_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
     let names = scope.value.items().iter().map(|mount| text(mount, "name"));
     names.filter_map(|name| Some((name, scope.frame.parent?.find_by_name(&["volumes"], name)?))).collect()
 }
 
 pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = named_volumes(scope);
+    let volumes = referenced_volumes(scope);
     let container = scope.frame.value;
     let devices = list(container, "volumeDevices");
     let (device_names, device_paths) = (index_by_field(devices, "name"), index_by_field(devices, "devicePath"));
@@ -95,7 +95,7 @@ fn validate_recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec
 }
 
 pub fn validate_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = named_volumes(scope);
+    let volumes = referenced_volumes(scope);
     let mounts = list(scope.frame.value, "volumeMounts");
     let (mount_names, mount_paths) = (index_by_field(mounts, "name"), index_by_field(mounts, "mountPath"));
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());

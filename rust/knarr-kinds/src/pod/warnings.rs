@@ -130,7 +130,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
         // Skip the warning if a template also sets the field. In a pod, the field was copied from the annotation.
         let given = scope.value.get("status").is_none()
             && profiles::find_profile(container, profiles::APPARMOR_FIELD).is_some();
-        if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
+        if let Some((key, _)) = profiles::container_apparmor_override(annotations, spec, container).filter(|_| !given) {
             let message = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
             warn(annotations_path.key(&key).text(), message, warnings);
         }
@@ -138,7 +138,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
         for (name, which) in WHOLE_BYTES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
             warn_about_fractional_bytes(resources.get(which).unwrap_or(&NULL), name, &place.field(which), warnings);
         }
-        warn_about_hidden_variables(container, path, warnings);
+        warn_about_shadowed_env_vars(container, path, warnings);
     });
     warn_about_ports(spec, &spec_path, warnings);
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
@@ -260,7 +260,7 @@ fn warn_about_fractional_bytes(amounts: &Value, name: &str, path: &Path<'_>, war
     }
 }
 
-fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, warnings: &mut Warnings) {
+fn warn_about_shadowed_env_vars(container: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let (variables, place) = (list(container, "env"), path.field("env"));
     let mut seen = BTreeSet::new();
     for (index, variable) in variables.iter().enumerate() {

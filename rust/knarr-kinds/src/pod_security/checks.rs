@@ -90,7 +90,7 @@ impl<'v> PodUnderCheck<'v> {
         self.containers().filter(|container| condition(container)).map(|container| text(container, "name")).collect()
     }
 
-    fn on_windows(self) -> bool {
+    fn is_windows_pod(self) -> bool {
         self.spec.path(&["os", "name"]).and_then(Value::as_str) == Some("windows")
     }
 }
@@ -113,7 +113,7 @@ fn describe_containers(names: &[&str]) -> String {
 }
 
 /// Names the pod and the containers that set a field, for a message.
-fn describe_setters(pod: bool, names: &[&str]) -> String {
+fn describe_pod_and_containers(pod: bool, names: &[&str]) -> String {
     let parts = [pod.then(|| "pod".to_owned()), (!names.is_empty()).then(|| describe_containers(names))];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
@@ -142,7 +142,7 @@ fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
         .collect();
     annotations.sort();
     let setters = [
-        Some(describe_setters(bad(pod.spec).is_some(), &names)).filter(|setters| !setters.is_empty()),
+        Some(describe_pod_and_containers(bad(pod.spec).is_some(), &names)).filter(|setters| !setters.is_empty()),
         (!annotations.is_empty()).then(|| pluralize("annotation", "annotations", annotations.len()).to_owned()),
     ];
     let setters: Vec<String> = setters.into_iter().flatten().collect();
@@ -285,7 +285,7 @@ fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     let set = |holder: &Value, field: &str| !text(options(holder), field).is_empty();
     let bad = |holder: &Value| !allowed(text(options(holder), "type")) || set(holder, "user") || set(holder, "role");
     let names = pod.containers_where(&bad);
-    let setters = describe_setters(bad(pod.spec), &names);
+    let setters = describe_pod_and_containers(bad(pod.spec), &names);
     if setters.is_empty() {
         return None;
     }
@@ -316,7 +316,7 @@ fn check_unconfined(pod: PodUnderCheck<'_>) -> Option<Violation> {
         seccomp_profile_type(holder).filter(|kind| !is_confined(kind))
     }
     let names = pod.containers_where(&|container| forbidden_value(container).is_some());
-    let setters = describe_setters(forbidden_value(pod.spec).is_some(), &names);
+    let setters = describe_pod_and_containers(forbidden_value(pod.spec).is_some(), &names);
     if setters.is_empty() {
         return None;
     }
@@ -376,7 +376,7 @@ fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violatio
     let is_set = |holder: &Value| {
         security_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
     };
-    let setters = describe_setters(is_set(pod.spec), &pod.containers_where(&is_set));
+    let setters = describe_pod_and_containers(is_set(pod.spec), &pod.containers_where(&is_set));
     if setters.is_empty() {
         return None;
     }
@@ -386,7 +386,7 @@ fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violatio
 fn check_privilege_escalation(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     let names = pod
         .containers_where(&|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
-    if names.is_empty() || (version >= 25 && pod.on_windows()) {
+    if names.is_empty() || (version >= 25 && pod.is_windows_pod()) {
         return None;
     }
     let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", describe_containers(&names));
@@ -394,7 +394,7 @@ fn check_privilege_escalation(pod: PodUnderCheck<'_>, version: u32) -> Option<Vi
 }
 
 fn check_capabilities_dropped(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
-    if version >= 25 && pod.on_windows() {
+    if version >= 25 && pod.is_windows_pod() {
         return None;
     }
     let drops_all = |container: &Value| {
@@ -441,7 +441,7 @@ fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
     let runs_as_non_root = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
-    let setters = describe_setters(
+    let setters = describe_pod_and_containers(
         runs_as_non_root(pod.spec) == Some(false),
         &pod.containers_where(&|container| runs_as_non_root(container) == Some(false)),
     );
@@ -457,12 +457,12 @@ fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 
 fn check_run_as_user(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let is_root = |holder: &Value| security_field(holder, "runAsUser").as_i64() == Some(0);
-    let setters = describe_setters(is_root(pod.spec), &pod.containers_where(&is_root));
+    let setters = describe_pod_and_containers(is_root(pod.spec), &pod.containers_where(&is_root));
     if setters.is_empty() { None } else { new_violation("runAsUser=0", format!("{setters} must not set runAsUser=0")) }
 }
 
 fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
-    if version >= 25 && pod.on_windows() {
+    if version >= 25 && pod.is_windows_pod() {
         return None;
     }
     if let Some(violation) = check_unconfined(pod) {

@@ -23,7 +23,7 @@ use knarr_schema::{FieldError, Natives, metadata};
 use knarr_value::quantity::Format;
 use knarr_value::{Map, Quantity, Str, Value, value};
 
-use crate::pod::{is_standard_quota, validate_amount, validate_resource_name};
+use crate::pod::{is_standard_quota_resource, validate_amount, validate_resource_name};
 use crate::{go_struct, list, text, without_settings};
 
 pub const NATIVES: Natives = Natives {
@@ -45,7 +45,7 @@ fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.entries() {
         let path = scope.path.key(name).text();
         validate_resource_name(name, &path, errors);
-        if !name.contains('/') && !is_standard_quota(name) {
+        if !name.contains('/') && !is_standard_quota_resource(name) {
             errors.push(FieldError::invalid(path.clone(), &name[..], "must be a standard resource for quota"));
         }
         validate_amount(name, value, path, errors);
@@ -72,7 +72,8 @@ fn scope_resources(scope: &str) -> Option<&'static [&'static str]> {
 const REPEATED_ERRORS_MAX: usize = 8;
 
 fn scope_applies_to(scope: &str, resource: &str) -> bool {
-    !is_standard_quota(resource) || scope_resources(scope).is_none_or(|resources| resources.contains(&resource))
+    !is_standard_quota_resource(resource)
+        || scope_resources(scope).is_none_or(|resources| resources.contains(&resource))
 }
 
 /// Checks the spec: its scopes must exist, be consistent, and apply to the limited resources.
@@ -268,7 +269,7 @@ impl Plugin for ResourceQuota {
             return Ok(());
         }
         for quota in find_objects(reads, QUOTAS).filter(|quota| usage::quota_applies_to(quota, request, pod)) {
-            let missing = usage::describe_missing(pod, hard_limits(quota).map(|(name, _)| name.as_str()));
+            let missing = usage::describe_missing_resources(pod, hard_limits(quota).map(|(name, _)| name.as_str()));
             if !missing.is_empty() {
                 let name = metadata::name(quota);
                 return Err(request.forbidden(pod, format!("failed quota: {name}: must specify {missing}")));
@@ -278,7 +279,7 @@ impl Plugin for ResourceQuota {
     }
 
     fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
-        counts_of(request, object, reads, || usage::compute_usage(request, object))
+        usage_to_quota_counts(request, object, reads, || usage::compute_usage(request, object))
     }
 
     fn expired_counts(
@@ -288,7 +289,7 @@ impl Plugin for ResourceQuota {
         reads: Reads<'_>,
         now: WallTime,
     ) -> Vec<Count> {
-        counts_of(request, pod, reads, || usage::expired_usage(pod, now))
+        usage_to_quota_counts(request, pod, reads, || usage::expired_usage(pod, now))
     }
 
     /// Reports the first exceeded quota with all of its exceeded limits, as Kubernetes does.
@@ -316,7 +317,7 @@ impl Plugin for ResourceQuota {
 }
 
 /// Charges an object's usage to the counters of the quotas that apply to it.
-fn counts_of(
+fn usage_to_quota_counts(
     request: &AdmissionRequest<'_>,
     object: &Value,
     reads: Reads<'_>,

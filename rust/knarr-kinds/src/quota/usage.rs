@@ -53,13 +53,13 @@ pub fn compute_usage(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
     let spec = object.get("spec").unwrap_or(&NULL);
     match (request.group, request.resource) {
         ("", "pods") if has_ended(object) => {}
-        ("", "pods") => add_pod(spec, &mut usage),
-        ("", "services") => add_service(spec, &mut usage),
-        ("", "persistentvolumeclaims") => add_claim(object, spec, &mut usage),
+        ("", "pods") => add_pod_usage(spec, &mut usage),
+        ("", "services") => add_service_usage(spec, &mut usage),
+        ("", "persistentvolumeclaims") => add_claim_usage(object, spec, &mut usage),
         ("", name @ ("configmaps" | "secrets" | "replicationcontrollers" | "resourcequotas")) => {
             usage.insert(name.to_owned(), 1);
         }
-        ("resource.k8s.io", "resourceclaims") => add_devices(spec, &mut usage),
+        ("resource.k8s.io", "resourceclaims") => add_device_usage(spec, &mut usage),
         _ => {}
     }
     usage
@@ -73,7 +73,7 @@ pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     let end = deleted.into_iter().zip(grace).map(|(at, grace)| at.seconds.saturating_add(grace)).next();
     let mut usage = Usage::new();
     if !has_ended(pod_object) && end.is_some_and(|end| now.0 > end.saturating_mul(1_000_000)) {
-        add_pod(pod_object.get("spec").unwrap_or(&NULL), &mut usage);
+        add_pod_usage(pod_object.get("spec").unwrap_or(&NULL), &mut usage);
     }
     usage
 }
@@ -96,7 +96,7 @@ fn has_deadline(pod: &Value) -> bool {
     pod.path(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64).is_some()
 }
 
-fn add_pod(spec: &Value, usage: &mut Usage) {
+fn add_pod_usage(spec: &Value, usage: &mut Usage) {
     usage.insert("pods".into(), 1);
     let requests = pod_requests(spec, (0, 0));
     let basic = |of: &Resources| [("cpu", of.milli_cpu), ("memory", of.memory), ("ephemeral-storage", of.storage)];
@@ -115,7 +115,7 @@ fn add_pod(spec: &Value, usage: &mut Usage) {
     }
 }
 
-fn add_service(spec: &Value, usage: &mut Usage) {
+fn add_service_usage(spec: &Value, usage: &mut Usage) {
     let ports = list(spec, "ports");
     let is_load_balancer = text(spec, "type") == "LoadBalancer";
     let given = || ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0).count();
@@ -129,7 +129,7 @@ fn add_service(spec: &Value, usage: &mut Usage) {
     usage.insert("services.nodeports".into(), node_ports as i64);
 }
 
-fn add_claim(object: &Value, spec: &Value, usage: &mut Usage) {
+fn add_claim_usage(object: &Value, spec: &Value, usage: &mut Usage) {
     let storage = |place: Option<&Value>| place.map_or(0, |value| quantity_to_i64(value, false));
     let asked = storage(spec.path(&["resources", "requests", "storage"]));
     let size = asked.max(storage(object.path(&["status", "allocatedResources", "storage"])));
@@ -146,7 +146,7 @@ fn add_claim(object: &Value, spec: &Value, usage: &mut Usage) {
 }
 
 /// Adds a claim's device counts by class. Among alternative requests, the largest count is charged.
-fn add_devices(spec: &Value, usage: &mut Usage) {
+fn add_device_usage(spec: &Value, usage: &mut Usage) {
     let count = |request: &Value| match text(request, "allocationMode") {
         "All" => DEVICES_MAX,
         _ => request.get("count").and_then(Value::as_i64).unwrap_or(0),
@@ -233,7 +233,7 @@ fn has_cross_namespace_affinity(spec: &Value) -> bool {
 
 /// Lists the containers that omit a CPU or memory value which the quota limits: `limits.cpu for: a,b; memory for: b`. A
 /// pod with pod-level resources may omit them.
-pub fn describe_missing<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
+pub fn describe_missing_resources<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
     if ["requests", "limits"].iter().any(|which| amounts(spec, which).next().is_some()) {
         return String::new();

@@ -145,7 +145,7 @@ impl Behavior for ServiceAllocator {
             allocation.allocate_health_check_port(new)?;
         }
         allocation.claims.release = held.difference(&allocated_keys(new)).cloned().collect();
-        allocation.check_shares(metadata::text(new, "namespace"))?;
+        allocation.check_namespace_shares(metadata::text(new, "namespace"))?;
         Ok(allocation.claims)
     }
 
@@ -169,7 +169,7 @@ impl Allocation<'_> {
     }
 
     /// Fails if the namespace would leave too few addresses or node ports for other namespaces.
-    fn check_shares(&mut self, namespace: &str) -> Result<(), Refusal> {
+    fn check_namespace_shares(&mut self, namespace: &str) -> Result<(), Refusal> {
         for (prefix, what) in [(PORT_PREFIX, "nodePort"), (ADDRESS_PREFIX, "serviceIP")] {
             let added = self.added_key_count(prefix);
             if added == 0 || namespace == "kube-system" {

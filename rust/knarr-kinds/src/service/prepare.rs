@@ -44,8 +44,8 @@ fn ports_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
 pub fn drop_old_type_fields(service: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     // A group of fields, and a test for whether a Service's type uses them.
-    type Dependent = (&'static [&'static str], fn(&Value) -> bool);
-    const DEPENDENT: [Dependent; 7] = [
+    type TypeDependentFields = (&'static [&'static str], fn(&Value) -> bool);
+    const DEPENDENT: [TypeDependentFields; 7] = [
         (&["clusterIP", "clusterIPs"], has_cluster_ip),
         (&["ipFamilies"], has_cluster_ip),
         (&["ipFamilyPolicy"], has_cluster_ip),
@@ -73,7 +73,7 @@ pub fn drop_old_type_fields(service: &mut Value, old: Option<&Value>) {
 /// Derives `clusterIPs` from `clusterIP`. On an update, first restores the allocated values that the client omitted.
 pub fn sync_cluster_ips(service: &mut Value, old: Option<&Value>) {
     if let Some(old) = old {
-        keep_allocated(service, old);
+        restore_allocated_values(service, old);
     }
     let old = old.unwrap_or(&NULL);
     let address = spec_field(service, "clusterIP").clone();
@@ -86,7 +86,7 @@ pub fn sync_cluster_ips(service: &mut Value, old: Option<&Value>) {
     }
 }
 
-fn keep_allocated(service: &mut Value, old: &Value) {
+fn restore_allocated_values(service: &mut Value, old: &Value) {
     let keep = |service: &mut Value, name: &str| {
         if is_unset(spec_field(service, name)) {
             set_spec_field(service, name, spec_field(old, name).clone());

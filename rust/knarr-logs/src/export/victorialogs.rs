@@ -43,7 +43,7 @@ pub(super) fn to_resource(source: &Source) -> Resource {
 
 pub(super) fn to_log_record(number: u64, line: Line<'_>) -> LogRecord {
     let (text, base64) = as_utf8(line.text);
-    let base64 = base64.or_else(|| may_be_reformatted(&text).then(|| STANDARD.encode(line.text)));
+    let base64 = base64.or_else(|| may_be_normalized(&text).then(|| STANDARD.encode(line.text)));
     let end = if base64.is_some() { text.floor_char_boundary(LOSSY_TEXT_BYTES_MAX) } else { text.len() };
     let mut attributes = vec![KeyValue::text("stream", line.stream.name()), KeyValue::number("knarr.line", number)];
     // Flag empty lines, because VictoriaLogs replaces an empty message with a placeholder.
@@ -52,7 +52,7 @@ pub(super) fn to_log_record(number: u64, line: Line<'_>) -> LogRecord {
 }
 
 /// Whether VictoriaLogs may normalize the text as a number, address or time, and return `1.5` for `1.50`.
-fn may_be_reformatted(text: &str) -> bool {
+fn may_be_normalized(text: &str) -> bool {
     let is_plain_integer = text.len() < 10 && text.parse::<u32>().is_ok() && !text.starts_with(['0', '+']);
     text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._: TZeE".contains(&byte))
         && (1..=64).contains(&text.len())
@@ -172,7 +172,7 @@ impl VictoriaLogsQuery {
         }
         filters.extend(selector.requirements().iter().map(label_filter));
         let grep = (!query.grep.is_empty()).then(|| disable_prefix_matching(&query.grep));
-        let values = self.filter.verbatim_values().map(|value| format!(r"{}|\\", regex::escape(value)));
+        let values = self.filter.required_substrings().map(|value| format!(r"{}|\\", regex::escape(value)));
         let texts: Vec<_> =
             grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quoted(&pattern))).collect();
         if !texts.is_empty() {

@@ -32,7 +32,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 
 /// The objects of a range, each preceded by a comma.
 #[derive(Debug)]
-struct Piece {
+struct ListPiece {
     /// The encoded objects; None if the piece is stale.
     bytes: Option<Bytes>,
     /// The key of the last object, or the start key if the piece is empty.
@@ -41,8 +41,8 @@ struct Piece {
 
 /// The pieces of one kind. Together they cover all of its keys.
 #[derive(Debug, Default)]
-struct Pieces {
-    by_start: BTreeMap<Bytes, Piece>,
+struct CachedList {
+    by_start: BTreeMap<Bytes, ListPiece>,
     /// The revision up to which changes have been applied to the pieces.
     at: Revision,
     bytes: usize,
@@ -56,7 +56,7 @@ struct Pieces {
 #[derive(Debug, Default)]
 pub(crate) struct ListCache {
     /// Keyed by the kind's serial number, because each version of a kind is encoded differently.
-    kinds: Mutex<HashMap<u64, Arc<Mutex<Pieces>>>>,
+    kinds: Mutex<HashMap<u64, Arc<Mutex<CachedList>>>>,
     bytes: AtomicUsize,
 }
 
@@ -81,7 +81,8 @@ impl ListCache {
         self.adjust_total_bytes(before, pieces.bytes);
         if self.bytes.load(Ordering::Relaxed) > LIST_PIECES_BYTES_MAX {
             self.adjust_total_bytes(pieces.bytes, 0);
-            *pieces = Pieces { second: Some(second), not_before: second + LIST_PIECES_SECONDS, ..Pieces::default() };
+            *pieces =
+                CachedList { second: Some(second), not_before: second + LIST_PIECES_SECONDS, ..CachedList::default() };
         }
         items
     }
@@ -100,14 +101,14 @@ impl ListCache {
             if idle {
                 self.adjust_total_bytes(pieces.bytes, 0);
                 // Clear the pieces too, because a request may still hold a reference to them.
-                *pieces = Pieces::default();
+                *pieces = CachedList::default();
             }
             !idle
         });
     }
 }
 
-impl Pieces {
+impl CachedList {
     fn items(
         &mut self,
         store: &dyn Store,
@@ -143,7 +144,7 @@ impl Pieces {
     fn reset(&mut self, entry: &KindEntry) {
         self.by_start.clear();
         self.bytes = 0;
-        self.by_start.insert(entry.prefix.clone(), Piece { bytes: None, last: entry.prefix.clone() });
+        self.by_start.insert(entry.prefix.clone(), ListPiece { bytes: None, last: entry.prefix.clone() });
     }
 
     fn make_stale(&mut self, key: &[u8]) {
@@ -194,7 +195,7 @@ impl Pieces {
             }
             // The empty range before the first object also belongs to a piece.
             if read.first().is_none_or(|(first, _)| *first != start) {
-                self.by_start.insert(start.clone(), Piece { bytes: Some(Bytes::new()), last: start });
+                self.by_start.insert(start.clone(), ListPiece { bytes: Some(Bytes::new()), last: start });
             }
             for (start, piece) in read {
                 self.bytes += piece.bytes.as_ref().map_or(0, Bytes::len);
@@ -252,12 +253,12 @@ fn read_pieces(
     start: &Bytes,
     end: &Bytes,
     at: Revision,
-) -> Result<Vec<(Bytes, Piece)>, ReadError> {
-    let mut pieces: Vec<(Bytes, Piece)> = Vec::new();
+) -> Result<Vec<(Bytes, ListPiece)>, ReadError> {
+    let mut pieces: Vec<(Bytes, ListPiece)> = Vec::new();
     let mut open: Option<(Bytes, Bytes, Vec<u8>)> = None;
     let mut failed = None;
     let close =
-        |(first, last, bytes): (Bytes, Bytes, Vec<u8>)| (first, Piece { bytes: Some(Bytes::from(bytes)), last });
+        |(first, last, bytes): (Bytes, Bytes, Vec<u8>)| (first, ListPiece { bytes: Some(Bytes::from(bytes)), last });
     let visited = store.visit(KeySpace::Cluster, start, end, Some(at), &mut |key, record| {
         if open.as_ref().is_some_and(|(_, _, bytes)| bytes.len() + record.value.len() > PIECE_BYTES) {
             pieces.extend(open.take().map(close));
@@ -286,7 +287,7 @@ mod tests {
     #[test]
     fn what_is_forgotten_while_a_list_comes_is_counted_off_once() {
         let lists = ListCache::default();
-        let found = Arc::new(Mutex::new(Pieces { bytes: 5, second: Some(0), ..Pieces::default() }));
+        let found = Arc::new(Mutex::new(CachedList { bytes: 5, second: Some(0), ..CachedList::default() }));
         lists.adjust_total_bytes(0, 5);
         lists.kinds.lock().insert(1, Arc::clone(&found));
         lists.tick(LIST_PIECES_SECONDS);

@@ -94,7 +94,7 @@ impl Cluster for ConvertingCluster<'_> {
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let registry = self.inner.0.registry();
         let entry = registry.find_storage_version(group, plural)?;
-        if entry.webhook_converted().is_none() {
+        if entry.custom_kind_with_webhook().is_none() {
             return self.inner.read(group, plural, namespace, name);
         }
         let record = self.inner.0.get_record(&entry.key(namespace, name)).ok()??;
@@ -104,7 +104,7 @@ impl Cluster for ConvertingCluster<'_> {
     fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Vec<Arc<Value>> {
         let registry = self.inner.0.registry();
         let Some(entry) =
-            registry.find_storage_version(group, plural).filter(|entry| entry.webhook_converted().is_some())
+            registry.find_storage_version(group, plural).filter(|entry| entry.custom_kind_with_webhook().is_some())
         else {
             return self.inner.read_all(group, plural, namespace);
         };
@@ -122,7 +122,10 @@ impl Cluster for ConvertingCluster<'_> {
 
     fn convert(&self, object: &Value, to: &Kind) -> Value {
         let registry = self.inner.0.registry();
-        match registry.by_kind(&to.group, &to.version, &to.kind).filter(|entry| entry.webhook_converted().is_some()) {
+        match registry
+            .by_kind(&to.group, &to.version, &to.kind)
+            .filter(|entry| entry.custom_kind_with_webhook().is_some())
+        {
             Some(_) if object.str_at(&["apiVersion"]) != to.api_version() => self.cache.convert(object.clone(), to),
             Some(_) => object.clone(),
             None => self.inner.convert(object, to),

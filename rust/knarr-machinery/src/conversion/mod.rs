@@ -24,7 +24,7 @@ use hashbrown::HashMap;
 use knarr_admission::{Kind, Target};
 use knarr_base::limits::CONVERTED_BYTES_MAX;
 use knarr_base::{BoxFuture, Revision, Rng};
-use knarr_schema::{CompiledKind, Custom, metadata};
+use knarr_schema::{CompiledKind, CustomKind, metadata};
 use knarr_store::Record;
 use knarr_value::{Value, stored};
 use parking_lot::Mutex;
@@ -95,7 +95,7 @@ impl Conversions {
         entry: &Arc<KindEntry>,
         mut records: Vec<Bytes>,
     ) -> Result<Vec<Bytes>, Status> {
-        let Some(custom) = entry.webhook_converted() else { return Ok(records) };
+        let Some(custom) = entry.custom_kind_with_webhook() else { return Ok(records) };
         let (mut joined, mut missing) = (Vec::new(), Vec::<IndexedRecord>::new());
         let mut positions = HashMap::new();
         for (index, record) in records.iter_mut().enumerate() {
@@ -206,7 +206,7 @@ impl Conversions {
 
     /// Converts records to the version of `entry`.
     async fn convert_uncached(&self, entry: &KindEntry, records: &[Bytes]) -> Result<Vec<Bytes>, Status> {
-        let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else {
+        let (compiled, Some(custom)) = (&entry.compiled, entry.custom_kind_with_webhook()) else {
             return Ok(records.to_vec());
         };
         let objects =
@@ -224,7 +224,7 @@ impl Conversions {
     async fn convert(
         &self,
         compiled: &CompiledKind,
-        custom: &Custom,
+        custom: &CustomKind,
         to: &str,
         objects: Vec<Value>,
     ) -> Result<Vec<Value>, Status> {
@@ -233,11 +233,11 @@ impl Conversions {
         if let Some(object) = objects.iter().find(|object| !custom.has_version(&version(object))) {
             let found = object.str_at(&["apiVersion"]);
             let why = format!("request to convert CR from an invalid group/version: {found}");
-            return Err(Status::plain_internal(why));
+            return Err(Status::internal_without_reason(why));
         }
         let uid = metadata::random_uuid(|| self.rng.lock().next_u64());
         let wanted = kind_of(compiled, to).api_version();
-        let review = Review::new(webhook, &uid, &wanted, &objects).map_err(Status::plain_internal)?;
+        let review = Review::new(webhook, &uid, &wanted, &objects).map_err(Status::internal_without_reason)?;
         let mut target = Target::new(webhook.get("clientConfig").unwrap_or(&Value::Null));
         if target.ca.trim_ascii().is_empty() {
             target.ca.clear();
@@ -246,8 +246,9 @@ impl Conversions {
             Some(webhooks) => webhooks.post(Arc::new(target), review.encode_request().into(), TIMEOUT).await,
             None => Err("this server calls no webhooks".to_owned()),
         };
-        let answer = answer.map_err(|why| Status::plain_internal(review.format_error(&format!("failed: {why}"))))?;
-        let mut converted = review.parse_response(&answer).map_err(Status::plain_internal)?;
+        let answer =
+            answer.map_err(|why| Status::internal_without_reason(review.format_error(&format!("failed: {why}"))))?;
+        let mut converted = review.parse_response(&answer).map_err(Status::internal_without_reason)?;
         converted.iter_mut().for_each(metadata::canonicalize);
         Ok(converted)
     }
@@ -257,7 +258,7 @@ impl Conversions {
 fn decode_stored(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
     let (compiled, record) = (&entry.compiled, object::decode_header(record)?);
     let mut fields = object::decode_fields(&record, revision)?;
-    let Some(custom) = entry.webhook_converted() else {
+    let Some(custom) = entry.custom_kind_with_webhook() else {
         return Ok(with_type_meta(&kind_of(compiled, &compiled.version), &fields));
     };
     if let Value::Map(fields) = &mut fields {

@@ -44,10 +44,10 @@ impl Machinery {
         entry: &KindEntry,
         run: impl Fn(Schema<'_>) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        if entry.webhook_converted().is_none() {
+        if entry.custom_kind_with_webhook().is_none() {
             return Ok(entry.with_schema(run));
         }
-        let kinds = entry.forms.kinds();
+        let kinds = entry.served_versions.kinds();
         self.with_conversions(|cache| {
             run(schema_of(&entry.compiled).with_versions(&WebhookVersions { kinds: &kinds, cache }))
         })
@@ -63,7 +63,7 @@ impl Machinery {
         manager: &Manager,
     ) -> Value {
         let now = self.clock.wall();
-        if entry.webhook_converted().is_none() {
+        if entry.custom_kind_with_webhook().is_none() {
             return entry.with_schema(|schema| ownership::update(schema, live, new, manager, now));
         }
         let owned =

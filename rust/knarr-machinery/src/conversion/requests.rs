@@ -19,7 +19,7 @@ use crate::status::Status;
 impl Machinery {
     /// Converts a stored object to the request's version, if its kind has a conversion webhook.
     pub(crate) async fn to_request_version(&self, request: &Request, stored: Bytes) -> Result<Bytes, Status> {
-        if request.kind.webhook_converted().is_none() {
+        if request.kind.custom_kind_with_webhook().is_none() {
             return Ok(stored);
         }
         let mut converted = self.conversions.convert_for_request(request.accept, &request.kind, vec![stored]).await?;
@@ -42,7 +42,7 @@ impl Machinery {
 
     /// Decodes a record in the version of `entry`, calling the conversion webhook if needed.
     pub(crate) async fn decode_record(&self, entry: &Arc<KindEntry>, record: &Record) -> Result<Value, Status> {
-        if entry.webhook_converted().is_none() {
+        if entry.custom_kind_with_webhook().is_none() {
             return object::decode_record(entry, record);
         }
         let converted = self.conversions.convert_records(entry, vec![record.value.clone()]).await?;
@@ -51,7 +51,9 @@ impl Machinery {
 
     /// Converts a custom object from the version of `entry` to the storage version.
     pub(crate) async fn convert_to_storage_version(&self, entry: &KindEntry, value: &Value) -> Result<Value, Status> {
-        let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else { return Ok(value.clone()) };
+        let (compiled, Some(custom)) = (&entry.compiled, entry.custom_kind_with_webhook()) else {
+            return Ok(value.clone());
+        };
         let mut object = with_type_meta(&kind_of(compiled, &compiled.version), value);
         object.remove_path(&["metadata", "resourceVersion"]);
         let converted = self.conversions.convert(compiled, custom, custom.stored_version(), vec![object]).await?;
@@ -62,7 +64,7 @@ impl Machinery {
     pub(crate) async fn convert(&self, object: &Value, to: &Kind) -> Result<Value, Status> {
         let registry = self.registry();
         let entry = registry.by_kind(&to.group, &to.version, &to.kind);
-        let Some((entry, custom)) = entry.and_then(|entry| Some((entry, entry.webhook_converted()?))) else {
+        let Some((entry, custom)) = entry.and_then(|entry| Some((entry, entry.custom_kind_with_webhook()?))) else {
             return Ok(AdmissionContext(self).convert(object, to));
         };
         if object.str_at(&["apiVersion"]) == to.api_version() {

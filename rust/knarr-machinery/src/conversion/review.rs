@@ -52,7 +52,7 @@ impl<'a> Review<'a> {
     /// Formats an error message that names the webhook's object type.
     pub fn format_error(&self, why: &str) -> String {
         let first = self.objects.first().unwrap_or(&Value::Null);
-        format!("conversion webhook for {} {why}", type_of(first))
+        format!("conversion webhook for {} {why}", format_group_version_kind(first))
     }
 
     /// Returns the converted objects. Errors: the webhook refused, or its response is invalid.
@@ -74,7 +74,7 @@ impl<'a> Review<'a> {
 
     fn extract_objects(&self, mut review: Value) -> Result<Vec<Value>, String> {
         let is_v1 = self.version == "v1";
-        let (wanted, given) = (format!("{GROUP}/v1, Kind=ConversionReview"), type_of(&review));
+        let (wanted, given) = (format!("{GROUP}/v1, Kind=ConversionReview"), format_group_version_kind(&review));
         if is_v1 && given != wanted {
             return Err(format!("expected webhook response of {wanted}, got {given}"));
         }
@@ -127,7 +127,7 @@ impl<'a> Review<'a> {
 }
 
 /// Formats an object's type, as in `stable.example.com/v1, Kind=Boat`.
-fn type_of(object: &Value) -> String {
+fn format_group_version_kind(object: &Value) -> String {
     let api_version = object.str_at(&["apiVersion"]);
     let slash = if api_version.contains('/') { "" } else { "/" };
     format!("{slash}{api_version}, Kind={}", object.str_at(&["kind"]))

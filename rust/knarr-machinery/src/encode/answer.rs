@@ -8,8 +8,8 @@ use knarr_store::Record;
 use knarr_value::{Map, Value, protobuf};
 
 use crate::encode::object::{
-    JSON, ListMeta, PROTOBUF, append_json, append_partial, content_type, decode_for_metadata, decode_object,
-    decode_record, encode_protobuf, encode_text, partial_message, protobuf_message,
+    JSON, ListMeta, PROTOBUF, append_json, append_partial_metadata, content_type, decode_for_metadata, decode_object,
+    decode_record, encode_protobuf, encode_text, partial_metadata_message, protobuf_message,
 };
 use crate::encode::proto;
 use crate::encode::table;
@@ -87,7 +87,7 @@ pub(crate) fn object_response(
         }
         (Form::PartialObjectMetadata { version }, _) => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
-            append_partial(version, bytes, revision, &mut out)?;
+            append_partial_metadata(version, bytes, revision, &mut out)?;
             reencode(out, encoding, pretty)
         }
         (Form::Table { version }, _) => {
@@ -171,7 +171,7 @@ pub(crate) fn list_response(
         (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
             let api_version = format!("meta.k8s.io/{version}");
             encode_list_envelope(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
-                partial_message(entry, &decode_for_metadata(entry, &record.value, record.mod_revision)?)
+                partial_metadata_message(entry, &decode_for_metadata(entry, &record.value, record.mod_revision)?)
                     .map(Bytes::from)
             })?
         }
@@ -275,7 +275,7 @@ impl<'a> JsonListWriter<'a> {
         let custom = self.is_custom();
         let (bytes, revision, out) = (&record.value, record.mod_revision, &mut self.chunks.open);
         match self.partial {
-            Some(version) => append_partial(version, bytes, revision, out),
+            Some(version) => append_partial_metadata(version, bytes, revision, out),
             None => append_json(self.entry, custom, bytes, revision, out),
         }
     }

@@ -75,7 +75,9 @@ fn encode_frame(
         Kind::Added | Kind::Modified | Kind::Deleted => {}
         Kind::Bookmark => return bookmark_frame(entry, format, clock, event.revision, false),
         Kind::InitialEventsEnd => return bookmark_frame(entry, format, clock, event.revision, true),
-        Kind::Expired => return Ok(error_frame(format.accept, &Status::too_old(event.revision.0, event.oldest.0))),
+        Kind::Expired => {
+            return Ok(error_frame(format.accept, &Status::revision_too_old(event.revision.0, event.oldest.0)));
+        }
     }
     let record = event.object().ok_or_else(|| Status::internal("an event without an object"))?;
     let (stored, revision) = (&record.value, event.revision);
@@ -90,7 +92,9 @@ fn encode_frame(
     begin_json_frame(event.kind, &mut out);
     match format.accept.form {
         Form::Object => object::append_json(entry, true, stored, revision, &mut out)?,
-        Form::PartialObjectMetadata { version } => object::append_partial(version, stored, revision, &mut out)?,
+        Form::PartialObjectMetadata { version } => {
+            object::append_partial_metadata(version, stored, revision, &mut out)?
+        }
         Form::Table { version } => {
             let meta = ListMeta { revision, ..ListMeta::default() };
             table::write_header(entry, version, &meta, format.definitions, &mut out);

@@ -34,7 +34,9 @@ pub(crate) fn decode_record(entry: &KindEntry, record: &Record) -> Result<Value,
 
 pub(crate) fn decode_object(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = decode_header(bytes)?;
-    if let Some(version) = entry.webhook_converted().and_then(|custom| custom.conversion_source(record.version())) {
+    if let Some(version) =
+        entry.custom_kind_with_webhook().and_then(|custom| custom.conversion_source(record.version()))
+    {
         // The caller must convert the record to the request's version first.
         return Err(Status::internal(format_args!("an object of version {version} was read without its webhook")));
     }
@@ -43,7 +45,7 @@ pub(crate) fn decode_object(entry: &KindEntry, bytes: &[u8], revision: Revision)
     whole.insert("kind", entry.compiled.kind.clone());
     whole.insert("apiVersion", entry.api_version.clone());
     if let Value::Map(fields) = stored {
-        for (name, field) in entry.forms.convert_stored_fields(&entry.compiled, record.version(), fields) {
+        for (name, field) in entry.served_versions.convert_stored_fields(&entry.compiled, record.version(), fields) {
             whole.insert(name, field);
         }
     }
@@ -57,7 +59,7 @@ pub(crate) fn decode_object(entry: &KindEntry, bytes: &[u8], revision: Revision)
 
 /// Decodes a record for callers that need only the metadata of custom objects. Needs no conversion webhook.
 pub(crate) fn decode_for_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
-    if entry.webhook_converted().is_none() {
+    if entry.custom_kind_with_webhook().is_none() {
         return decode_object(entry, bytes, revision);
     }
     let mut object = decode_fields(&decode_header(bytes)?, revision)?;
@@ -68,13 +70,13 @@ pub(crate) fn decode_for_metadata(entry: &KindEntry, bytes: &[u8], revision: Rev
 }
 
 /// Decodes a record in the storage version of `entry`'s kind, without kind and apiVersion.
-pub(crate) fn stored_value(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
+pub(crate) fn decode_in_storage_version(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = decode_header(bytes)?;
     let value = record.to_value(revision).map_err(corrupt_record)?;
     let stored = entry.compiled.storage.as_ref().map_or("", |storage| &storage.version);
     Ok(match value {
         Value::Map(fields) if !record.version().is_empty() && record.version() != stored => {
-            Value::Map(entry.forms.to_storage_version(record.version(), fields))
+            Value::Map(entry.served_versions.to_storage_version(record.version(), fields))
         }
         value => value,
     })
@@ -147,7 +149,12 @@ pub(crate) fn append_revision(revision: Revision, out: &mut Vec<u8>) {
 
 /// Appends `{"kind":"PartialObjectMetadata",...,"metadata":{...}}` without parsing, because the stored part begins with
 /// the metadata.
-pub(crate) fn append_partial(version: &str, bytes: &[u8], revision: Revision, out: &mut Vec<u8>) -> Result<(), Status> {
+pub(crate) fn append_partial_metadata(
+    version: &str,
+    bytes: &[u8],
+    revision: Revision,
+    out: &mut Vec<u8>,
+) -> Result<(), Status> {
     let stored = decode_header(bytes)?;
     let (before, after) = (stored.json_before_hole(), stored.json_after_hole());
     out.extend_from_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
@@ -192,7 +199,7 @@ pub(crate) fn protobuf_message(entry: &KindEntry, value: &Value) -> Result<Vec<u
 }
 
 /// The protobuf message PartialObjectMetadata: field 1 is the metadata.
-pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8>, Status> {
+pub(crate) fn partial_metadata_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8>, Status> {
     let types = &entry.compiled.types;
     let id = types
         .id("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta")
@@ -207,9 +214,11 @@ pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8
 /// Encodes an object, or only its metadata, as protobuf in an envelope.
 pub(crate) fn encode_protobuf(entry: &KindEntry, form: Form, value: &Value) -> Result<Vec<u8>, Status> {
     Ok(match form {
-        Form::PartialObjectMetadata { version } => {
-            protobuf::wrap(&format!("meta.k8s.io/{version}"), "PartialObjectMetadata", &partial_message(entry, value)?)
-        }
+        Form::PartialObjectMetadata { version } => protobuf::wrap(
+            &format!("meta.k8s.io/{version}"),
+            "PartialObjectMetadata",
+            &partial_metadata_message(entry, value)?,
+        ),
         _ => protobuf::wrap(&entry.api_version, &entry.compiled.kind, &protobuf_message(entry, value)?),
     })
 }

@@ -56,12 +56,12 @@ pub(crate) fn write_row(
     // Cells are computed from the stored form, whichever form is requested.
     let value = match entry.compiled.storage {
         None => object::decode_object(entry, bytes, revision)?,
-        Some(_) => object::stored_value(entry, bytes, revision)?,
+        Some(_) => object::decode_in_storage_version(entry, bytes, revision)?,
     };
     write_cells(entry, &value, now, out);
     match include {
         IncludeObject::None => out.extend_from_slice(b"null"),
-        IncludeObject::Metadata => object::append_partial(version, bytes, revision, out)?,
+        IncludeObject::Metadata => object::append_partial_metadata(version, bytes, revision, out)?,
         IncludeObject::Object => object::append_json(entry, true, bytes, revision, out)?,
     }
     out.push(b'}');

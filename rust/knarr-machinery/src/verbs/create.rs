@@ -40,7 +40,7 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
-    let created = store_new(machinery, request, value, options.dry_run, &mut warnings).await;
+    let created = create_object(machinery, request, value, options.dry_run, &mut warnings).await;
     let created = created.map_err(|status| status.with_warnings(&warnings))?;
     answer::write_response(machinery, request, created, warnings).await
 }
@@ -49,7 +49,7 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
 /// by an apply or update of a missing object.
 ///
 /// Errors: 409 AlreadyExists, and refusals by admission, hooks and rules.
-pub(crate) async fn store_new(
+pub(crate) async fn create_object(
     machinery: &Machinery,
     request: &Request,
     value: Value,
@@ -70,14 +70,14 @@ pub(crate) async fn store_new(
     };
     loop {
         warnings.truncate(earlier_warnings);
-        let mut reads = ReadSet::of(request);
+        let mut reads = ReadSet::for_request(request);
         let mut new = value.clone();
-        check_definition(machinery, request, &new, &mut reads)?;
+        reject_if_crd_terminating(machinery, request, &new, &mut reads)?;
         let claims = admit_and_validate(machinery, request, &mut new, &mut state, &mut reads, warnings).await?;
         let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
         // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
         if !meta::text(&value, "resourceVersion").is_empty() {
-            return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
+            return Err(Status::internal_without_reason("resourceVersion should not be set on objects to be created"));
         }
         if let Some(custom) = &entry.compiled.custom {
             custom.apply_status_default(&mut new);
@@ -118,7 +118,12 @@ pub(crate) async fn store_new(
 
 /// Rejects the create if the kind's CRD is being deleted. Adds the CRD to `reads`, so that the transaction fails if it
 /// changes.
-fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads: &mut ReadSet) -> Result<(), Status> {
+fn reject_if_crd_terminating(
+    machinery: &Machinery,
+    request: &Request,
+    new: &Value,
+    reads: &mut ReadSet,
+) -> Result<(), Status> {
     let Some(by) = &request.kind.compiled.defined_by else { return Ok(()) };
     let registry = machinery.registry();
     let entry = registry.find_storage_version(&by.group, &by.plural).ok_or_else(Status::no_such_path)?;

@@ -151,7 +151,7 @@ async fn delete_object(
         let record = current.ok_or_else(|| Status::not_found(entry.name(), name))?;
         let old = machinery.decode_record(entry, &record).await?;
         check_preconditions(request, name, &old, &record, options)?;
-        let mut reads = ReadSet::of(request);
+        let mut reads = ReadSet::for_request(request);
         // Give admission a throwaway copy: it may reject a deletion, but not change the object.
         let mut scratch = old.clone();
         let mut asked = request.clone();
@@ -192,7 +192,7 @@ async fn delete_object(
             CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
         };
     }
-    Err(Status::modified(entry.name(), name))
+    Err(Status::stale_version_conflict(entry.name(), name))
 }
 
 fn check_preconditions(
@@ -259,7 +259,7 @@ fn plan_deletion(request: &Request, old: &Value, options: &DeleteOptions, now: W
             }
         }
     }
-    let finalizers = collector_finalizers(entry, old, options);
+    let finalizers = gc_finalizers(entry, old, options);
     if let Some(finalizers) = &finalizers {
         meta::set_finalizers(&mut new, finalizers);
     }
@@ -316,7 +316,7 @@ fn compute_grace_period(old: &Value, asked: Option<i64>, granted: i64, now: Wall
 }
 
 /// The finalizers that tell the garbage collector what to do with dependents; `None` if they do not change.
-fn collector_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions) -> Option<Vec<String>> {
+fn gc_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions) -> Option<Vec<String>> {
     let policy = entry.compiled.dependents;
     let has = |finalizer: &str| meta::finalizers(old).any(|one| one == finalizer);
     let (orphan, foreground) = match (options.orphan_dependents, options.propagation_policy.as_deref()) {

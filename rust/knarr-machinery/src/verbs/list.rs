@@ -200,7 +200,7 @@ pub(crate) struct ListPage {
 pub(crate) async fn list(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     check_options(&request.options, false)?;
     let selection = Selection::parse(request)?;
-    if request.kind.webhook_converted().is_some() {
+    if request.kind.custom_kind_with_webhook().is_some() {
         let listed = read_page(machinery, request, &selection).await?;
         return answer::list_response(machinery, request, &listed.records, &listed.meta);
     }
@@ -230,7 +230,7 @@ pub(crate) async fn read_page(
 ) -> Result<ListPage, Status> {
     let plan = plan_list(machinery, request, selection).await?;
     let entry = &request.kind;
-    if entry.webhook_converted().is_none() {
+    if entry.custom_kind_with_webhook().is_none() {
         return collect_page(machinery, entry, selection, &plan);
     }
     // Labels and fields may differ between versions, so objects are selected after their conversion. A page with a selector
@@ -274,7 +274,7 @@ async fn plan_list(machinery: &Machinery, request: &Request, selection: &Selecti
         if !matches!(options.resource_version.as_str(), "" | "0") {
             return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
-        let start = entry.key_from(&token.start);
+        let start = entry.absolute_key(&token.start);
         // Reject a token that points outside this list, such as into another namespace.
         if start < from || (!to.is_empty() && start >= to) {
             return Err(Status::bad_request("invalid continue token: the key is not within the list"));
@@ -374,7 +374,7 @@ fn visit_selected(
         let carried = plan.continued.as_ref().and_then(|token| token.left);
         let total = if all { carried.or_else(|| of_range().and_then(|count| i64::try_from(count).ok())) } else { None };
         let left = total.map(|total| total.saturating_sub(taken as i64)).filter(|left| *left > 0);
-        let start = format!("{}\0", entry.text_after_prefix(&last));
+        let start = format!("{}\0", entry.relative_key(&last));
         meta.continue_token = ContinueToken { revision: revision.0 as i64, start, left }.encode();
         meta.remaining = left;
     }
@@ -395,7 +395,8 @@ fn read_by_index(
     let (Some(value), None, None) = (value, &plan.at, &plan.continued) else {
         return Ok(None);
     };
-    let Some((revision, mut keys)) = machinery.hub.select(entry.resource, INDEXED_FIELD, value, plan.at_least) else {
+    let Some((revision, mut keys)) = machinery.hub.lookup_index(entry.resource, INDEXED_FIELD, value, plan.at_least)
+    else {
         return Ok(None);
     };
     keys.retain(|key| *key >= plan.from && (plan.to.is_empty() || *key < plan.to));
@@ -417,11 +418,11 @@ fn read_error_status(machinery: &Machinery, entry: &KindEntry, plan: &ListPlan, 
     match (error, &plan.continued) {
         (StoreError::Compacted { .. }, Some(_)) => {
             let mut status = Status::expired(CONTINUE_TOO_OLD);
-            let start = entry.text_after_prefix(&plan.from);
+            let start = entry.relative_key(&plan.from);
             status.continue_token = ContinueToken { revision: -1, start, left: None }.encode();
             status
         }
         (StoreError::Compacted { .. }, None) => Status::expired(LIST_TOO_OLD),
-        (error, _) => machinery.store_status(error),
+        (error, _) => machinery.store_error_status(error),
     }
 }

@@ -104,7 +104,7 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
         }
         // Leave a conflict or an oversized write to the normal path, which reports it.
         Ok(_) | Err(StoreError::TooLarge { .. }) => Ok(None),
-        Err(error) => Err(machinery.store_status(&error)),
+        Err(error) => Err(machinery.store_error_status(&error)),
     }
 }
 

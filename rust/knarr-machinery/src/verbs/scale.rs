@@ -17,7 +17,7 @@ use crate::encode::scale::scale_of;
 use crate::machinery::Machinery;
 use crate::request::{Encoding, Request, Response, Verb};
 use crate::status::{Cause, Status};
-use crate::verbs::update::{self, Source};
+use crate::verbs::update::{self, UpdateSource};
 use crate::write::body::{self, WriteOptions};
 use crate::write::meta;
 use crate::write::patch;
@@ -63,7 +63,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &Sca
     meta::check_name(&body, &request.name)?;
     let tracked = ScaleUpdate::new(machinery, request, scale)?;
     let change = move |old: &Value| tracked.apply_change(old, |_| Ok(body.clone()));
-    write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
+    write(machinery, request, scale, UpdateSource::Applied(Box::new(change)), options).await
 }
 
 pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
@@ -83,7 +83,7 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
         copy_owners_to_parent(paths, api_version, &applied, &mut new);
         Ok(new)
     };
-    write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
+    write(machinery, request, scale, UpdateSource::Applied(Box::new(change)), options).await
 }
 
 /// A write of a Scale, with field ownership. Unowned replicas stay unowned: as for any object
@@ -237,7 +237,7 @@ async fn write(
     machinery: &Machinery,
     request: &Request,
     scale: &ScaleDoc,
-    source: Source,
+    source: UpdateSource,
     options: WriteOptions,
 ) -> Result<Response, Status> {
     let mut warnings = Vec::new();

@@ -19,7 +19,7 @@ use crate::verbs::update;
 use crate::write::body;
 use crate::write::commit::{self, CommitOutcome, ExtraOps, ReadSet, WRITE_ATTEMPTS_MAX, refusal_status};
 use crate::write::meta;
-use crate::write::webhooks::Subject;
+use crate::write::webhooks::AdmissionSubject;
 
 pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     let entry = &request.kind;
@@ -91,7 +91,7 @@ impl Machinery {
     ///
     /// The transactions share one fsync, but each can fail alone and has its own revision, so a watch can resume between
     /// any two. They fail unless `term` is current. Nothing is authorized: `user` is only shown to webhooks and policies.
-    pub fn create_many(
+    pub fn create_subresources(
         self: &Arc<Self>,
         term: Term,
         (group, plural): (&str, &str),
@@ -133,7 +133,7 @@ impl Machinery {
         let info = compiled.subresource(subresource).ok_or_else(Status::no_such_path)?;
         let kind = Kind { group: info.group.clone(), version: info.version.clone(), kind: info.kind.clone() };
         let mut object = Some(with_type_meta(&kind, body));
-        let subject = Subject {
+        let subject = AdmissionSubject {
             operation: Operation::Create,
             resource: resource_and_kind(compiled).0,
             subresource,
@@ -144,7 +144,7 @@ impl Machinery {
             dry_run: !options.dry_run.is_empty(),
             options: options.to_value(Operation::Create),
         };
-        let warnings = self.review(&subject, &mut object, None).await?;
+        let warnings = self.run_webhooks_and_policies(&subject, &mut object, None).await?;
         *body = object.unwrap_or_default();
         Ok(warnings)
     }
@@ -180,6 +180,6 @@ impl Machinery {
                 CommitOutcome::Changed(_) | CommitOutcome::Stale => {}
             }
         }
-        Err(Status::modified(entry.name(), name))
+        Err(Status::stale_version_conflict(entry.name(), name))
     }
 }

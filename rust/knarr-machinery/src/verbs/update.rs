@@ -25,15 +25,15 @@ use crate::write::patch::Patch;
 use crate::write::result::{WriteKind, WriteResult};
 
 /// The new state of an object, as a function of the stored one.
-pub(crate) type Change = Box<dyn Fn(&Value) -> Result<Value, Status> + Send + Sync>;
+pub(crate) type UpdateFn = Box<dyn Fn(&Value) -> Result<Value, Status> + Send + Sync>;
 
 /// Where the new state comes from.
-pub(crate) enum Source {
+pub(crate) enum UpdateSource {
     /// The body of an update, decoded and with defaults.
     Body(Value),
     Patch(Patch),
     /// A function that computes the new object and its managedFields, or fails. Used for the scale subresource.
-    Applied(Change),
+    Applied(UpdateFn),
 }
 
 pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
@@ -50,7 +50,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<R
     meta::check_name(&value, &request.name)?;
     let mut warnings = object.warnings;
     warnings.extend(meta::dedup_owners(&mut value));
-    let written = write(machinery, request, &Source::Body(value), options, &mut warnings).await?;
+    let written = write(machinery, request, &UpdateSource::Body(value), options, &mut warnings).await?;
     renew::cache_template(machinery, request, &written, &warnings);
     answer::write_response(machinery, request, written, warnings).await
 }
@@ -60,7 +60,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<R
 pub(crate) async fn write(
     machinery: &Machinery,
     request: &Request,
-    source: &Source,
+    source: &UpdateSource,
     options: WriteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
@@ -71,7 +71,7 @@ pub(crate) async fn write(
 async fn write_with_retries(
     machinery: &Machinery,
     request: &Request,
-    source: &Source,
+    source: &UpdateSource,
     options: WriteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
@@ -102,13 +102,13 @@ async fn write_with_retries(
             AttemptOutcome::Stale => current = machinery.get_record(&key)?,
         }
     }
-    Err(Status::modified(entry.name(), &request.name))
+    Err(Status::stale_version_conflict(entry.name(), &request.name))
 }
 
 async fn create_missing(
     machinery: &Machinery,
     request: &Request,
-    source: &Source,
+    source: &UpdateSource,
     options: WriteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
@@ -118,7 +118,7 @@ async fn create_missing(
         return Err(missing());
     }
     let mut value = match source {
-        Source::Body(value) if entry.compiled.create_on_update => {
+        UpdateSource::Body(value) if entry.compiled.create_on_update => {
             let uid = meta::text(value, "uid");
             if !uid.is_empty() {
                 return Err(uid_mismatch(request, uid, ""));
@@ -128,7 +128,7 @@ async fn create_missing(
             let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
             machinery.update_managed_fields(entry, None, value, &manager).await
         }
-        Source::Patch(patch) if patch.is_apply() => {
+        UpdateSource::Patch(patch) if patch.is_apply() => {
             let mut value = patch.apply_and_decode(machinery, request, &Value::default(), options, warnings).await?;
             meta::ensure_namespace(entry, &request.namespace, &mut value)?;
             meta::check_name(&value, &request.name)?;
@@ -148,7 +148,7 @@ async fn create_missing(
     };
     machinery.guard.get().map_or(Ok(()), |guard| guard.may_create(request))?;
     meta::remove(&mut value, "resourceVersion");
-    create::store_new(machinery, request, value, options.dry_run, warnings).await
+    create::create_object(machinery, request, value, options.dry_run, warnings).await
 }
 
 enum AttemptOutcome {
@@ -173,7 +173,7 @@ impl AttemptOutcome {
 async fn try_update(
     machinery: &Machinery,
     request: &Request,
-    source: &Source,
+    source: &UpdateSource,
     options: WriteOptions,
     record: &Record,
     (hooks, warnings): (&mut HookCache, &mut Vec<String>),
@@ -182,25 +182,25 @@ async fn try_update(
     let compiled = &entry.compiled;
     let old = machinery.decode_record(entry, record).await?;
     let (mut new, has_managed_fields) = match source {
-        Source::Body(value) => (value.clone(), false),
-        Source::Patch(patch) if patch.is_apply() => {
+        UpdateSource::Body(value) => (value.clone(), false),
+        UpdateSource::Patch(patch) if patch.is_apply() => {
             (patch.apply_and_decode(machinery, request, &old, options, warnings).await?, true)
         }
-        Source::Patch(patch) => (patch.patch_and_decode(machinery, request, &old, options, warnings)?, false),
-        Source::Applied(change) => (change(&old)?, true),
+        UpdateSource::Patch(patch) => (patch.patch_and_decode(machinery, request, &old, options, warnings)?, false),
+        UpdateSource::Applied(change) => (change(&old)?, true),
     };
-    if matches!(source, Source::Patch(_)) {
+    if matches!(source, UpdateSource::Patch(_)) {
         meta::ensure_namespace(entry, &request.namespace, &mut new)?;
         meta::check_name(&new, &request.name)?;
         warnings.extend(meta::dedup_owners(&mut new));
     }
-    check_identity(request, source, &mut new, &old, record)?;
+    check_uid_and_version(request, source, &mut new, &old, record)?;
     keep_system_fields(request, &mut new, &old)?;
     if !has_managed_fields {
         let manager = Manager::new(request.options.manager(), request.subresource.clone(), entry.api_version.clone());
         new = machinery.update_managed_fields(entry, Some(&old), new, &manager).await;
     }
-    let mut reads = ReadSet::of(request);
+    let mut reads = ReadSet::for_request(request);
     let suffix = meta::generated_name(machinery, "");
     machinery.admit(request, Operation::Update, &mut new, Some(&old), &suffix, &mut reads)?;
     let (step, verb) = (HookSteps::MUTATE, Verb::Update);
@@ -212,7 +212,7 @@ async fn try_update(
     let step = HookSteps::PREPARE_UPDATE;
     errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?);
     let claims = allocate::allocate(machinery, request, &mut new, Some(&old))?;
-    ownership::keep_times_if_same(&old, &mut new);
+    ownership::keep_timestamps_if_unchanged(&old, &mut new);
     errors.extend(compiled.validate_update(&new, &old, subresource.clone()));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_UPDATE;
@@ -262,9 +262,9 @@ fn update_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult
 }
 
 /// Checks that the new object's uid and resourceVersion, if set, match the stored object.
-fn check_identity(
+fn check_uid_and_version(
     request: &Request,
-    source: &Source,
+    source: &UpdateSource,
     new: &mut Value,
     old: &Value,
     record: &Record,
@@ -274,7 +274,7 @@ fn check_identity(
     let stored_uid = meta::text(old, "uid");
     if !uid.is_empty() && uid != stored_uid {
         // A different uid is a failed precondition in an update, but a change of an immutable field in a patch.
-        if matches!(source, Source::Patch(_)) {
+        if matches!(source, UpdateSource::Patch(_)) {
             let error = FieldError::invalid("metadata.uid", uid, "field is immutable");
             return Err(invalid_object_status(entry, &request.name, &[error]));
         }
@@ -286,7 +286,7 @@ fn check_identity(
     } else {
         given.parse().map_err(|_| {
             let quoted = knarr_schema::error::quote(given);
-            Status::plain_internal(format!("strconv.ParseUint: parsing {quoted}: invalid syntax"))
+            Status::internal_without_reason(format!("strconv.ParseUint: parsing {quoted}: invalid syntax"))
         })?
     };
     if revision == 0 {
@@ -297,7 +297,7 @@ fn check_identity(
             return Err(Status::invalid(name.group, name.plural, &request.name, vec![cause]));
         }
     } else if revision != record.mod_revision.0 {
-        return Err(Status::modified(entry.name(), &request.name));
+        return Err(Status::stale_version_conflict(entry.name(), &request.name));
     }
     meta::set(new, "resourceVersion", record.mod_revision.0.to_string());
     Ok(())

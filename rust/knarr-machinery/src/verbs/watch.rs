@@ -26,7 +26,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     list::check_options(options, true)?;
     let mut selection = Selection::parse(request)?;
     let changed = changed_fields(request)?;
-    let from = list::parse_revision(&options.resource_version).map_err(Status::plain_internal)?;
+    let from = list::parse_revision(&options.resource_version).map_err(Status::internal_without_reason)?;
     let include = IncludeObject::parse(&options.include_object)?;
     let (encoding, first_encoding) = frames::register_encodings(machinery, &request.kind, request.accept, include);
     let timeout = match options.timeout_seconds {
@@ -34,7 +34,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         _ => TIMEOUT_SECONDS_MIN + machinery.random() % TIMEOUT_SECONDS_MIN,
     };
     if !machinery.store.standing().serves {
-        return Err(machinery.store_status(&StoreError::NoLeader));
+        return Err(machinery.store_error_status(&StoreError::NoLeader));
     }
     // Send the existing objects if sendInitialEvents asks for them. That is the default when the resourceVersion is
     // unset or 0.
@@ -59,8 +59,10 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     };
     let namespace =
         (request.kind.compiled.namespaced && !selection.namespace.is_empty()).then(|| Str::from(&selection.namespace));
-    let changes =
-        request.kind.webhook_converted().map(|_| WatchConverter::new(machinery, request, selection.take_selectors()));
+    let changes = request
+        .kind
+        .custom_kind_with_webhook()
+        .map(|_| WatchConverter::new(machinery, request, selection.take_selectors()));
     let mut watcher = machinery.hub.watch(WatchSpec {
         resource: request.kind.resource,
         namespace,

@@ -15,7 +15,7 @@ use crate::machinery::Machinery;
 use crate::registry::{KindEntry, Registry};
 use crate::request::{Request, Verb};
 use crate::status::{Cause, Status};
-use crate::write::commit::{Found, ReadSet, invalid_object_status};
+use crate::write::commit::{PluginInputs, ReadSet, invalid_object_status};
 use crate::write::meta;
 
 /// Caches a request's hook results, so that a retry calls a hook again only if its input has changed.
@@ -36,7 +36,7 @@ impl Machinery {
     ) -> Result<(), Status> {
         let admission = admission_request(request, operation, old, suffix);
         let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Mutate, &admission, value, reads)?;
-        request.kind.compiled.admit(&admission, value, &found).map_err(denial_status)
+        request.kind.compiled.admit_mutating(&admission, value, &found).map_err(denial_status)
     }
 
     /// Runs the admission plugins on an object that is never stored, such as a TokenRequest. The tuple identifies the
@@ -64,7 +64,7 @@ impl Machinery {
         for pass in [Pass::Mutate, Pass::Validate] {
             let found = self.read_plugin_inputs(kind, pass, &admission, value, &mut reads)?;
             match pass {
-                Pass::Mutate => kind.admit(&admission, value, &found),
+                Pass::Mutate => kind.admit_mutating(&admission, value, &found),
                 _ => kind.admit_validating(&admission, value, &found),
             }
             .map_err(denial_status)?;
@@ -117,12 +117,12 @@ impl Machinery {
         admission: &AdmissionRequest<'_>,
         value: &Value,
         reads: &mut ReadSet,
-    ) -> Result<Found, Status> {
+    ) -> Result<PluginInputs, Status> {
         let wanted = kind.admission_reads(pass, admission, value);
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        let mut found: Found = Vec::with_capacity(wanted.len());
+        let mut found: PluginInputs = Vec::with_capacity(wanted.len());
         let registry = self.registry();
         for read in wanted {
             if let Some((_, known)) = reads.found.iter().find(|(known, _)| *known == read) {
@@ -140,7 +140,7 @@ impl Machinery {
         &self,
         registry: &Registry,
         read: &Read,
-        found: &mut Found,
+        found: &mut PluginInputs,
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let Some(entry) = registry.find_storage_version(&read.group, &read.resource) else {
@@ -163,7 +163,7 @@ impl Machinery {
         &self,
         entry: &KindEntry,
         wanted: &Read,
-        found: &mut Found,
+        found: &mut PluginInputs,
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
         let (from, to) = entry.range(&wanted.namespace);

@@ -22,19 +22,19 @@ use crate::write::meta;
 
 const PREFIX: &str = "alloc/";
 
-pub(crate) fn key_of(claim: &str) -> Bytes {
+pub(crate) fn allocation_key(claim: &str) -> Bytes {
     Bytes::from(format!("{PREFIX}{claim}"))
 }
 
 impl Cluster for Machinery {
     fn holder(&self, key: &str) -> Option<String> {
         // Errors are ignored, because the latest state is always readable. The transaction detects a stale read.
-        let record = self.get_record(&key_of(key)).ok().flatten();
+        let record = self.get_record(&allocation_key(key)).ok().flatten();
         record.map(|record| String::from_utf8_lossy(&record.value).into_owned())
     }
 
     fn reserved_keys(&self, prefix: &str) -> Vec<String> {
-        let from = key_of(prefix);
+        let from = allocation_key(prefix);
         let to = prefix_end(&from);
         let mut found = Vec::new();
         let visited = self.store.visit(KeySpace::Cluster, &from, &to, None, &mut |key, _| {
@@ -82,15 +82,15 @@ pub(crate) fn release_ops(machinery: &Machinery, request: &Request, stored: &Val
 pub(crate) fn claim_ops(machinery: &Machinery, claims: Claims) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();
-    for key in claims.take.iter().map(|claim| key_of(claim)) {
+    for key in claims.take.iter().map(|claim| allocation_key(claim)) {
         extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision: Revision(0) });
         extra.ops.push(Op::Put { key, value: holder.clone(), lease: 0 });
     }
     for count in claims.counts.into_iter().filter(|_| machinery.store.standing().level >= LEVEL_COUNTERS) {
-        let key = key_of(&count.counter);
+        let key = allocation_key(&count.counter);
         extra.compare.push(Compare::CounterFits { key: key.clone(), add: count.amount, max: count.max });
         extra.ops.push(Op::Add { key, add: count.amount });
     }
-    extra.ops.extend(claims.release.iter().map(|claim| Op::Delete { from: key_of(claim), to: None }));
+    extra.ops.extend(claims.release.iter().map(|claim| Op::Delete { from: allocation_key(claim), to: None }));
     extra
 }

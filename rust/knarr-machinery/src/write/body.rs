@@ -132,7 +132,7 @@ pub(crate) fn decode(
         return compiled
             .decode(value)
             .map(|decoded| DecodedBody { value: decoded.value, warnings: Vec::new() })
-            .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error));
+            .map_err(|error| decode_failure_status(&compiled.kind, &expected.api_version, &compiled.kind, &error));
     }
     let parsed = parse_text(body, encoding, &compiled.kind)?;
     let mut strict: Vec<String> = parsed.strict_errors().collect();
@@ -143,7 +143,7 @@ pub(crate) fn decode(
     }
     let decoded = compiled
         .decode(parsed.value)
-        .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error))?;
+        .map_err(|error| decode_failure_status(&compiled.kind, &expected.api_version, &compiled.kind, &error))?;
     let mixed = !strict.is_empty() && !decoded.unknown.is_empty();
     strict.extend(decoded.unknown);
     // Sort by position only for built-in kinds in JSON. Otherwise Kubernetes reports duplicates first.
@@ -217,7 +217,12 @@ fn body_preview(body: &[u8]) -> String {
     if body.len() > SHOWN { format!("{text} ...") } else { text }
 }
 
-pub(crate) fn cannot_be_handled(kind: &str, api_version: &str, expected: &str, why: &dyn std::fmt::Display) -> Status {
+pub(crate) fn decode_failure_status(
+    kind: &str,
+    api_version: &str,
+    expected: &str,
+    why: &dyn std::fmt::Display,
+) -> Status {
     let version = api_version.rsplit('/').next().unwrap_or("");
     Status::bad_request(format!("{kind} in version {} cannot be handled as a {expected}: {why}", quote(version)))
 }
@@ -246,7 +251,7 @@ fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result
 /// The body's apiVersion and kind, if set, must match the path.
 fn check_kind(registry: &Registry, expected: &KindEntry, value: &Value) -> Result<(), Status> {
     let Some(why) = kind_mismatch(registry, expected, value) else { return Ok(()) };
-    let (kind, api_version) = named_kind(expected, value);
+    let (kind, api_version) = declared_kind_and_version(expected, value);
     let (group, version) = split_api_version(api_version);
     let wanted = &expected.compiled;
     if kind == wanted.kind && group == wanted.group && registry.by_kind(group, version, kind).is_some() {
@@ -255,18 +260,18 @@ fn check_kind(registry: &Registry, expected: &KindEntry, value: &Value) -> Resul
             expected.api_version
         )));
     }
-    Err(cannot_be_handled(kind, api_version, &wanted.kind, &why))
+    Err(decode_failure_status(kind, api_version, &wanted.kind, &why))
 }
 
 /// Kind and apiVersion of an object, or those of `expected` if missing.
-fn named_kind<'v>(expected: &'v KindEntry, value: &'v Value) -> (&'v str, &'v str) {
+fn declared_kind_and_version<'v>(expected: &'v KindEntry, value: &'v Value) -> (&'v str, &'v str) {
     let of = |key: &str| value.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
     (of("kind").unwrap_or(&expected.compiled.kind), of("apiVersion").unwrap_or(&expected.api_version))
 }
 
 /// Explains why the object's kind or apiVersion does not match `expected`. None if they match.
 pub(crate) fn kind_mismatch(registry: &Registry, expected: &KindEntry, value: &Value) -> Option<String> {
-    let (kind, api_version) = named_kind(expected, value);
+    let (kind, api_version) = declared_kind_and_version(expected, value);
     let wanted = &expected.compiled;
     if kind == wanted.kind && api_version == expected.api_version {
         return None;
@@ -296,7 +301,7 @@ fn decode_protobuf(machinery: &Machinery, expected: &KindEntry, type_id: TypeId,
     head.set_path(&["kind"], unknown.kind.to_string());
     check_kind(&machinery.registry(), expected, &head)?;
     knarr_value::protobuf::decode(&compiled.types, type_id, unknown.raw)
-        .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error))
+        .map_err(|error| decode_failure_status(&compiled.kind, &expected.api_version, &compiled.kind, &error))
 }
 
 /// Decodes a body whose fixed type is not a kind of its own (DeleteOptions, Binding, Scale).

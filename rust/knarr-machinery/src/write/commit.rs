@@ -15,7 +15,7 @@ use knarr_value::{Str, Value, stored};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
-use crate::reserve::{Put, Writer};
+use crate::reserve::{Put, WriterClass};
 use crate::status::{Resource, Status};
 use crate::versions;
 use crate::write::body;
@@ -34,18 +34,18 @@ pub(crate) struct ReadSet {
     /// The term of the leader that decided on the write. The transaction fails in any other term.
     pub term: Option<Term>,
     /// Decides how much of the store's quota the write may use.
-    pub writer: Writer,
+    pub writer: WriterClass,
     /// Caches admission's reads, so that every pass sees the same data and each key is compared once.
-    pub found: Vec<(Read, Found)>,
+    pub found: Vec<(Read, PluginInputs)>,
 }
 
 /// The objects that an admission plugin requested, and what was found.
-pub(crate) type Found = Vec<(Read, Option<Arc<Value>>)>;
+pub(crate) type PluginInputs = Vec<(Read, Option<Arc<Value>>)>;
 
 impl ReadSet {
     /// Returns an empty read set for a request.
-    pub fn of(request: &Request) -> Self {
-        Self { term: request.options.term, writer: Writer::of(&request.user), ..Self::default() }
+    pub fn for_request(request: &Request) -> Self {
+        Self { term: request.options.term, writer: WriterClass::of(&request.user), ..Self::default() }
     }
 }
 
@@ -118,7 +118,7 @@ impl Machinery {
         let otherwise = vec![Op::Range { from: key.clone(), to: None, limit: 1 }];
         let outcome = match self.store.txn(Txn { space: KeySpace::Cluster, compare, then, otherwise }).await {
             Err(StoreError::TooLarge { .. }) => return Ok(CommitOutcome::TooLarge),
-            outcome => outcome.map_err(|error| self.store_status(&error))?,
+            outcome => outcome.map_err(|error| self.store_error_status(&error))?,
         };
         if outcome.succeeded {
             return Ok(CommitOutcome::Done(outcome.revision));
@@ -172,7 +172,7 @@ impl Machinery {
         let written = self.store.standing().level >= LEVEL_VERSIONS;
         let version = |kind: &KindEntry| if written { kind.compiled.schema_tag().clone() } else { Str::default() };
         if let Some(custom) = &entry.compiled.custom {
-            let value = match entry.webhook_converted() {
+            let value = match entry.custom_kind_with_webhook() {
                 Some(custom) if !custom.is_storage_version() => {
                     Cow::Owned(self.convert_to_storage_version(entry, value).await?)
                 }
@@ -209,7 +209,7 @@ pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, r
             Status::conflict(Resource { group: &entry.compiled.group, plural: &plural }, name, why)
         }
         Refusal::Conflict(why) | Refusal::Precondition(why) => Status::conflict(entry.name(), name, why),
-        Refusal::Internal(why) => Status::plain_internal(why),
+        Refusal::Internal(why) => Status::internal_without_reason(why),
         Refusal::Failed(why) => Status::internal(why),
     }
 }

@@ -18,7 +18,7 @@ use crate::released_usage::ReleasedUsage;
 use crate::request::Request;
 use crate::status::Status;
 use crate::write::admit::{admission_request, denial_status};
-use crate::write::allocate::key_of;
+use crate::write::allocate::allocation_key;
 use crate::write::commit::{ExtraOps, ReadSet};
 
 /// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
@@ -68,7 +68,7 @@ impl Machinery {
         // The usage released by terminating pods, computed only if a limit is reached.
         let mut released: Option<ReleasedUsage> = None;
         for (counter, (add, max)) in changes.into_iter().filter(|(_, (add, _))| *add != 0) {
-            let key = key_of(&counter);
+            let key = allocation_key(&counter);
             let record = self.get_record(&key)?;
             // A counter that has overflowed or is negative is wrong, so the objects are counted again.
             let known = record
@@ -78,7 +78,7 @@ impl Machinery {
             let is_initialized = known.is_some();
             let exact = match known {
                 Some(amount) => i128::from(amount),
-                None => self.count_stored(plugin, &request.kind, admission, (&counter, found), extra)?,
+                None => self.recompute_counter(plugin, &request.kind, admission, (&counter, found), extra)?,
             };
             let [used, sum] = [exact, exact + i128::from(add)].map(|sum| i64::try_from(sum).unwrap_or(i64::MAX));
             if add > 0 && sum > max && released.is_none() {
@@ -119,7 +119,7 @@ impl Machinery {
     }
 
     /// The sum over all stored objects of a kind in a namespace. The transaction checks that these have not changed.
-    fn count_stored(
+    fn recompute_counter(
         &self,
         plugin: &dyn Plugin,
         entry: &KindEntry,

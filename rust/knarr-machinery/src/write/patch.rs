@@ -238,7 +238,7 @@ impl Patch {
             }
         }
         let decoded = compiled.decode(merged).map_err(|error| {
-            body::cannot_be_handled(&compiled.kind, &request.kind.api_version, &compiled.kind, &error)
+            body::decode_failure_status(&compiled.kind, &request.kind.api_version, &compiled.kind, &error)
         })?;
         let mut value = decoded.value;
         compiled.apply_defaults(&mut value);
@@ -308,6 +308,6 @@ fn apply_error(error: ApplyError) -> Status {
             Status::apply_conflict(message, causes)
         }
         ApplyError::BadRequest(message) => Status::bad_request(message),
-        ApplyError::Internal(message) => Status::plain_internal(message),
+        ApplyError::Internal(message) => Status::internal_without_reason(message),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn sort_by_position(body: &[u8], errors: &mut [String]) {
     // The offsets of the first two occurrences of each quoted path.
     let mut places: BTreeMap<String, Vec<usize>> =
         errors.iter().map(|error| (quoted_path(error).to_owned(), Vec::new())).collect();
-    each_key(body, |path, at| {
+    for_each_key(body, |path, at| {
         if path.len() <= PATH_BYTES_MAX
             && let Some(found) = places.get_mut(&quote(path)).filter(|found| found.len() < 2)
         {
@@ -42,7 +42,7 @@ fn quoted_path(error: &str) -> &str {
 }
 
 /// Calls `visit` with the path and the offset of each key.
-fn each_key(body: &[u8], mut visit: impl FnMut(&str, usize)) {
+fn for_each_key(body: &[u8], mut visit: impl FnMut(&str, usize)) {
     let (mut path, mut open) = (String::new(), Vec::<Container>::new());
     let (mut at, mut string) = (0, 0..0);
     while let Some(&byte) = body.get(at) {

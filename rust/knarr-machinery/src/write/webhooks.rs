@@ -23,7 +23,7 @@ use crate::write::commit::{ReadSet, join_all};
 use crate::write::meta;
 
 /// The attributes of an admission request, without its objects.
-pub struct Subject<'a> {
+pub struct AdmissionSubject<'a> {
     pub operation: admission::Operation,
     pub resource: admission::Resource,
     pub subresource: &'a str,
@@ -37,7 +37,7 @@ pub struct Subject<'a> {
     pub options: Value,
 }
 
-impl Subject<'_> {
+impl AdmissionSubject<'_> {
     fn attributes<'b>(&'b self, object: Option<&'b Value>, old: Option<&'b Value>) -> Attributes<'b> {
         let name = object.filter(|_| self.name.is_empty()).map_or(self.name, meta::name);
         Attributes {
@@ -104,7 +104,7 @@ type Normalizer<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync)
 /// A request for an object of a kind, as webhooks see it.
 struct WebhookView<'a> {
     request: &'a Request,
-    subject: Subject<'a>,
+    subject: AdmissionSubject<'a>,
     scale: Option<&'a ScaleDoc>,
 }
 
@@ -117,7 +117,7 @@ impl<'a> WebhookView<'a> {
             Some(_) => admission::Kind { group: "autoscaling".into(), version: "v1".into(), kind: "Scale".into() },
             None => own,
         };
-        let subject = Subject {
+        let subject = AdmissionSubject {
             operation,
             resource,
             subresource: &request.subresource,
@@ -149,7 +149,7 @@ impl<'a> WebhookView<'a> {
     }
 
     /// Copies the webhooks' changes from `shown` back to `value`.
-    fn copy_back(&self, shown: Value, value: &mut Value) -> Result<(), Status> {
+    fn apply_mutations(&self, shown: Value, value: &mut Value) -> Result<(), Status> {
         if let Some(scale) = self.scale {
             let replicas = shown.path(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
             value.set_path(&scale.spec_replicas.split('.').collect::<Vec<_>>(), replicas);
@@ -202,7 +202,7 @@ impl Machinery {
                 return Ok(());
             }
             if let Some(shown) = shown.take() {
-                view.copy_back(shown, value)?;
+                view.apply_mutations(shown, value)?;
             }
             if !second {
                 let before = value.clone();
@@ -219,7 +219,7 @@ impl Machinery {
     /// Calls the mutating webhooks one after another, and collects their warnings.
     async fn run_mutation_round(
         &self,
-        subject: &Subject<'_>,
+        subject: &AdmissionSubject<'_>,
         object: &mut Option<Value>,
         old: Option<&Value>,
         normalize: Normalizer<'_>,
@@ -258,7 +258,7 @@ impl Machinery {
                     rounds.record_mutation();
                 }
             }
-            if webhook.reinvoked {
+            if webhook.reinvoke_if_needed {
                 rounds.invoked.push(index);
             }
         }
@@ -268,7 +268,7 @@ impl Machinery {
     /// Applies a webhook's patch to the object in the version that the webhook has seen.
     async fn apply_webhook_patch(
         &self,
-        subject: &Subject<'_>,
+        subject: &AdmissionSubject<'_>,
         found: &MatchedVersion,
         shown: &Value,
         patch: &Value,
@@ -301,7 +301,9 @@ impl Machinery {
         let mut value = value.map(|value| view.to_webhook_form(value));
         let old = old.map(|old| view.to_webhook_form(old));
         warnings.extend(match operation {
-            admission::Operation::Delete => self.review(&view.subject, &mut value, old.as_ref()).await?,
+            admission::Operation::Delete => {
+                self.run_webhooks_and_policies(&view.subject, &mut value, old.as_ref()).await?
+            }
             _ => self.run_validating_admission(&view.subject, value.as_ref(), old.as_ref()).await?,
         });
         Ok(())
@@ -314,9 +316,9 @@ impl Machinery {
 
     /// Runs all webhooks and policies on a request that stores no object, such as a deletion, exec or eviction.
     /// `object` has apiVersion and kind. Returns warnings for the client.
-    pub fn review<'a>(
+    pub fn run_webhooks_and_policies<'a>(
         &'a self,
-        subject: &'a Subject<'_>,
+        subject: &'a AdmissionSubject<'_>,
         object: &'a mut Option<Value>,
         old: Option<&'a Value>,
     ) -> BorrowedFuture<'a, Result<Vec<String>, Status>> {
@@ -334,7 +336,7 @@ impl Machinery {
 
     async fn run_validating_admission(
         &self,
-        subject: &Subject<'_>,
+        subject: &AdmissionSubject<'_>,
         object: Option<&Value>,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
@@ -375,7 +377,7 @@ impl Machinery {
     async fn call_webhook(
         &self,
         webhook: &Webhook,
-        subject: &Subject<'_>,
+        subject: &AdmissionSubject<'_>,
         (object, old): (Option<&Value>, Option<&Value>),
         mutating: bool,
     ) -> Result<Option<WebhookOutcome>, Status> {
@@ -408,7 +410,7 @@ impl Machinery {
         };
         match answer.and_then(read) {
             Ok(admitted) => Ok(Some(WebhookOutcome::Admitted(admitted, found))),
-            Err(Rejection::Failed(_)) if webhook.optional => Ok(Some(WebhookOutcome::FailedOpen)),
+            Err(Rejection::Failed(_)) if webhook.fails_open => Ok(Some(WebhookOutcome::FailedOpen)),
             Err(error) => Err(refused(error)),
         }
     }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use knarr_base::{Clock, Instant, SeededRng, User, WallTime};
-use knarr_machinery::{Accept, Hooks, Machinery, NoHooks, Options, Parts, Request, Response, Verb};
+use knarr_machinery::{Accept, Dependencies, Hooks, Machinery, NoHooks, Options, Request, Response, Verb};
 use knarr_schema::{CompiledKind, Library};
 use knarr_store::{MemoryMember, MemoryStore, Store};
 use knarr_value::{TypeTable, Value, json};
@@ -75,7 +75,7 @@ impl World {
         let dynamic = Arc::clone(&clock) as Arc<dyn Clock>;
         let hub = Arc::new(Hub::new(Arc::clone(&own), Arc::clone(&dynamic), Limits::default()));
         let types = types();
-        let machinery = Machinery::new(Parts {
+        let machinery = Machinery::new(Dependencies {
             store: own,
             hub,
             clock: dynamic,

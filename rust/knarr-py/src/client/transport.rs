@@ -30,7 +30,7 @@ use crate::values::codec::{from_python, to_python_as, types};
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The Python callables that turn responses into objects and exceptions.
-pub struct Factories {
+pub struct ResultFactories {
     /// The class of objects, a subclass of dict.
     object: Option<Py<PyType>>,
     /// `fail(code, body, retry_after)` creates an exception.
@@ -57,7 +57,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Converts a success to a Python object, and a failure to an exception.
-    pub fn into_python(self, py: Python<'_>, factories: &Arc<Factories>) -> PyResult<Py<PyAny>> {
+    pub fn into_python(self, py: Python<'_>, factories: &Arc<ResultFactories>) -> PyResult<Py<PyAny>> {
         let class = factories.object.as_ref().map(|class| class.bind(py));
         Ok(match self {
             Self::Nothing => py.None(),
@@ -95,7 +95,7 @@ impl Outcome {
     }
 }
 
-impl Factories {
+impl ResultFactories {
     /// Converts the result of a plan's step to (name, uid, revision), an exception or None.
     fn step_result(&self, py: Python<'_>, done: StepResult) -> PyResult<Py<PyAny>> {
         Ok(match done {
@@ -125,7 +125,7 @@ pub type Waiter<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
 pub fn run_call(
     py: Python<'_>,
     on: Waiter<'_>,
-    factories: &Arc<Factories>,
+    factories: &Arc<ResultFactories>,
     work: impl Future<Output = Outcome> + Send + 'static,
 ) -> PyResult<Py<PyAny>> {
     run_boxed(py, on, factories, Box::pin(work))
@@ -135,7 +135,7 @@ pub fn run_call(
 fn run_boxed(
     py: Python<'_>,
     on: Waiter<'_>,
-    factories: &Arc<Factories>,
+    factories: &Arc<ResultFactories>,
     work: BoxFuture<Outcome>,
 ) -> PyResult<Py<PyAny>> {
     if let Some((completions, future)) = on {
@@ -233,7 +233,7 @@ impl ResponseForm {
 #[pyclass(frozen, module = "knarr._core")]
 pub struct Transport {
     pub client: Client,
-    pub factories: Arc<Factories>,
+    pub factories: Arc<ResultFactories>,
 }
 
 fn parse_login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
@@ -293,7 +293,7 @@ impl Transport {
         let config =
             Config { servers, ca, ca_file, certificate, key, login, server_name, insecure, proxy, user_agent, headers };
         let client = Client::new(&config).map_err(value_error)?;
-        Ok(Self { client, factories: Arc::new(Factories { object, fail }) })
+        Ok(Self { client, factories: Arc::new(ResultFactories { object, fail }) })
     }
 
     fn set_token(&self, token: &str) -> PyResult<()> {
@@ -376,7 +376,7 @@ impl Transport {
         let client = self.client.clone();
         run_call(py, on, &self.factories, async move {
             client
-                .socket(&path, &protocols)
+                .open_websocket(&path, &protocols)
                 .await
                 .map_or_else(Outcome::Failed, |socket| Outcome::Socket(Box::new(socket)))
         })
@@ -478,7 +478,7 @@ struct StreamState {
 pub(crate) struct Chunks {
     state: Arc<tokio::sync::Mutex<StreamState>>,
     lines: bool,
-    factories: Arc<Factories>,
+    factories: Arc<ResultFactories>,
 }
 
 #[pymethods]
@@ -530,7 +530,7 @@ impl Chunks {
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Channels {
     socket: Arc<Socket>,
-    factories: Arc<Factories>,
+    factories: Arc<ResultFactories>,
 }
 
 #[pymethods]

@@ -153,7 +153,7 @@ impl View {
 
     /// The changed keys since the last call.
     fn take(&self, subscription: usize) -> Vec<String> {
-        self.feed.view().take(SubscriptionId(subscription))
+        self.feed.view().take_changed_keys(SubscriptionId(subscription))
     }
 
     /// Counts of objects with equal `fields`. Groups are instances of `row`, a NamedTuple class whose first field is

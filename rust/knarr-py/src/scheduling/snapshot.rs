@@ -98,7 +98,7 @@ impl Snapshot {
         opinions: Vec<PluginResults>,
     ) -> PyResult<DecisionFields<'py>> {
         let mut read = Vec::with_capacity(pods.len());
-        read_in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::of)))?;
+        read_in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::from_object)))?;
         self.schedule_pods(py, read, opinions)
     }
 
@@ -121,7 +121,7 @@ impl Snapshot {
         memory: &[u8],
     ) -> PyResult<DecisionFields<'py>> {
         let template = decode(&self.1, from_python(template)?).map_err(PyValueError::new_err)?;
-        let template = Pod::of(&template);
+        let template = Pod::from_object(&template);
         let (cpu, memory) = (decode_i64s(cpu), decode_i64s(memory));
         if cpu.len() != memory.len() {
             return Err(PyValueError::new_err(format!("{} cpu requests, but {} of memory", cpu.len(), memory.len())));
@@ -249,7 +249,7 @@ fn attach_plugin_results(pods: &mut [Pod], nodes: usize, opinions: Vec<PluginRes
         if *last != *opinions {
             last = opinions.into();
         }
-        pod.opinions = Some(last.clone()); // Pods with equal results share them.
+        pod.plugin_results = Some(last.clone()); // Pods with equal results share them.
     }
     Ok(())
 }

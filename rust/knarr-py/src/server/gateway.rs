@@ -16,7 +16,7 @@ use knarr_gateway::authn::token::{Signer, public_key_from_pem};
 use knarr_gateway::cold::ResourceAlias;
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
-use knarr_gateway::proxy::Kubelets;
+use knarr_gateway::proxy::KubeletClient;
 use knarr_gateway::statics::Document;
 use knarr_gateway::tls::{ServerTls, client_config};
 use knarr_gateway::{Config, Gateway as Core, listen, native};
@@ -78,7 +78,7 @@ impl Gateway {
     ) -> PyResult<Self> {
         let older_keys: Result<Vec<_>, _> = token_keys.iter().map(|pem| public_key_from_pem(pem)).collect();
         let kubelets =
-            Kubelets { tls: client_config(&ca, &kubelet_client_cert, &kubelet_client_key).map_err(value_error)? };
+            KubeletClient { tls: client_config(&ca, &kubelet_client_cert, &kubelet_client_key).map_err(value_error)? };
         let config = Config {
             audiences: audiences.unwrap_or_else(|| vec![issuer.clone()]),
             issuer,
@@ -91,7 +91,7 @@ impl Gateway {
             request_timeout: REQUEST_TIMEOUT,
         };
         let core = Core::new(machinery.shared(), Arc::new(SystemClock), config).map_err(os_error)?;
-        native::serve(&core);
+        native::register_routes(&core);
         let texts: Arc<Mutex<BTreeMap<String, String>>> = Arc::default();
         let shown = texts.clone();
         core.metrics.add_source(Box::new(move |out| shown.lock().values().for_each(|text| out.push_str(text))));
@@ -99,7 +99,7 @@ impl Gateway {
         let (hub, mut stopped) = (Arc::clone(machinery.shared().hub()), stop.subscribe());
         runtime()?.spawn(async move {
             tokio::select! {
-                () = hub.pace() => {}
+                () = hub.run_wake_queue() => {}
                 _ = stopped.wait_for(|stop| *stop) => {}
             }
         });
@@ -189,7 +189,7 @@ impl Gateway {
     /// Use another certificate (PEM) for connections to kubelets. Raises ValueError; then the old one stays in use.
     fn set_kubelet_client(&self, ca: &[u8], certificate: &[u8], key: &[u8]) -> PyResult<()> {
         let tls = client_config(ca, certificate, key).map_err(value_error)?;
-        self.core.kubelets.store(Arc::new(Kubelets { tls }));
+        self.core.kubelets.store(Arc::new(KubeletClient { tls }));
         Ok(())
     }
 
@@ -339,7 +339,7 @@ impl Gateway {
         let answer = block_on(py, self.core.clone().call_in_process(user, method, uri, headers, body.into()))?;
         let answer = answer.map_err(|status| PyValueError::new_err(status.message))?;
         let headers: BTreeMap<String, String> =
-            knarr_gateway::cold::header_texts(answer.headers()).into_iter().collect();
+            knarr_gateway::cold::header_pairs(answer.headers()).into_iter().collect();
         let content_type = headers.get("content-type").cloned().unwrap_or_default();
         Ok((answer.status().as_u16(), content_type, PyBytes::new(py, answer.body()), headers))
     }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{BoxFuture, Clock, SeededRng, Term, User};
-use knarr_gateway::audit::{self, Audit};
+use knarr_gateway::audit::{self, Auditor};
 use knarr_io::SystemClock;
 use knarr_machinery::{
-    Accept, Encoding, Form, HookCall, HookResult, Hooks, KindEntry, Machinery, Options, Parts, Request, Response,
-    Status, Verb,
+    Accept, Dependencies, Encoding, Form, HookCall, HookResult, Hooks, KindEntry, Machinery, Options, Request,
+    Response, Status, Verb,
 };
 use knarr_schema::ownership::{self, Manager};
 use knarr_schema::{CompiledKind, FieldError, Library, Reason, Subresource};
@@ -61,12 +61,12 @@ fn block_on<F: Future>(future: F) -> F::Output {
 type HookResults = Vec<Result<HookResult, Status>>;
 type Job = (Vec<HookCall>, oneshot::Sender<HookResults>);
 /// Group, kind and step.
-type HookName = (String, String, &'static str);
+type HookKey = (String, String, &'static str);
 
 struct HookQueue {
     jobs: Mutex<(VecDeque<Job>, bool)>,
     filled: Condvar,
-    hooks: Mutex<HashMap<HookName, Py<PyAny>>>,
+    hooks: Mutex<HashMap<HookKey, Py<PyAny>>>,
 }
 
 /// Hooks written in Python. One thread takes all waiting calls, acquires the GIL once and runs them. An exception
@@ -203,7 +203,7 @@ pub(crate) struct PyMachinery {
     machinery: Arc<Machinery>,
     hooks: Arc<PythonHooks>,
     library: Library,
-    pub(crate) audit: OnceLock<Arc<Audit>>,
+    pub(crate) audit: OnceLock<Arc<Auditor>>,
 }
 
 impl PyMachinery {
@@ -254,7 +254,7 @@ impl PyMachinery {
         let hooks = PythonHooks::start()?;
         // The seed only has to differ after a restart, so that names and uids do not repeat.
         let seed = RandomState::new().build_hasher().finish();
-        let machinery = Machinery::new(Parts {
+        let machinery = Machinery::new(Dependencies {
             store,
             hub,
             clock,
@@ -275,7 +275,7 @@ impl PyMachinery {
         let compile = |doc: &Vec<u8>| CompiledKind::compile(doc, self.machinery.types(), &self.library);
         let all: Result<Vec<_>, _> = py.detach(|| docs.iter().map(compile).collect());
         let all = all.map_err(value_error)?;
-        let mut hooks: Vec<(HookName, Py<PyAny>)> = Vec::new();
+        let mut hooks: Vec<(HookKey, Py<PyAny>)> = Vec::new();
         for (compiled, (_, given)) in all.iter().zip(kinds) {
             for step in compiled.hooks.names() {
                 let hook = given.get_item(step)?.ok_or_else(|| {
@@ -298,7 +298,7 @@ impl PyMachinery {
         let registry = self.machinery.registry();
         if !registry.iter().any(|other| other.compiled.group == compiled.group && other.compiled.kind == compiled.kind)
         {
-            let of = |(group, kind, _): &HookName| *group == *compiled.group && *kind == *compiled.kind;
+            let of = |(group, kind, _): &HookKey| *group == *compiled.group && *kind == *compiled.kind;
             lock(&self.hooks.queue.hooks).retain(|name, _| !of(name));
         }
         Ok(())

@@ -21,7 +21,7 @@ pub struct Victims<'p> {
 }
 
 /// How many candidate nodes are compared.
-pub fn candidates_wanted(profile: &Profile, nodes: usize) -> usize {
+pub fn candidate_nodes_to_find(profile: &Profile, nodes: usize) -> usize {
     (nodes * profile.candidates_percent / 100).max(profile.candidates_min)
 }
 

@@ -19,14 +19,15 @@ pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut Rules) 
     let of = |role: TermKind| pod.inter_pod.terms.iter().filter(move |term| term.role == role);
     let near: Arc<[PodSelector]> = of(TermKind::RequiredAffinity).map(|term| term.pod_selector.clone()).collect();
     let namespace = relations.labels_of(&pod.namespace);
-    rules.first = near.iter().all(|pod_selector| pod_selector.selects(&pod.namespace, namespace, &pod.labels));
+    rules.matches_own_terms =
+        near.iter().all(|pod_selector| pod_selector.selects(&pod.namespace, namespace, &pod.labels));
     for term in of(TermKind::RequiredAffinity) {
         let pods = CountedPods::Selected(near.clone());
-        rules.affinity.push(relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods)));
+        rules.affinity.push(relations.ensure_tally(TallyDefinition::by_topology(term.topology.clone(), pods)));
     }
     for term in of(TermKind::RequiredAntiAffinity) {
         let pods = CountedPods::Selected(Arc::new([term.pod_selector.clone()]));
-        rules.anti_affinity.push(relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods)));
+        rules.anti_affinity.push(relations.ensure_tally(TallyDefinition::by_topology(term.topology.clone(), pods)));
     }
     let excluding = relations.matching_terms(pod, |role| role == TermKind::RequiredAntiAffinity);
     rules.existing_anti_affinity.extend(excluding.into_iter().map(|(_, tally)| tally));
@@ -42,7 +43,7 @@ pub fn add_preferences(
     for term in &pod.inter_pod.terms {
         if let TermKind::Preferred(weight) = term.role {
             let pods = CountedPods::Selected(Arc::new([term.pod_selector.clone()]));
-            let tally = relations.tally_of(TallyDefinition::by_topology(term.topology.clone(), pods));
+            let tally = relations.ensure_tally(TallyDefinition::by_topology(term.topology.clone(), pods));
             preferences.weighted.push((weight, tally));
         }
     }
@@ -59,7 +60,7 @@ pub fn add_preferences(
 
 /// Whether no pod matches the affinity terms yet, and this pod matches them itself.
 fn is_first_matching_pod(relations: &Relations, rules: &Rules) -> bool {
-    rules.first && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
+    rules.matches_own_terms && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
 }
 
 /// Removes the nodes that do not fit.

@@ -32,14 +32,19 @@ use crate::state::{Request, State};
 pub const SCORE_MAX: i64 = 100;
 
 /// Why a node's own properties exclude it, according to one plugin.
-fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Option<Reason> {
+fn static_rejection_reason(
+    plugin: Plugin,
+    nodes: &Nodes,
+    at: Ordinal,
+    constraints: &SchedulingConstraints,
+) -> Option<Reason> {
     let unless = |passes: bool, reason: Reason| (!passes).then_some(reason);
     match plugin {
         Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, constraints), Reason::Unschedulable),
         Plugin::NodeName => unless(node_name::passes(nodes, at, constraints), Reason::NodeName),
         Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, constraints), Reason::Taint),
         Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, constraints), Reason::Affinity),
-        Plugin::VolumeBinding => volume_binding::bound_failure(nodes, at, constraints),
+        Plugin::VolumeBinding => volume_binding::bound_claims_rejection(nodes, at, constraints),
         Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, constraints), Reason::VolumeZone),
         Plugin::DynamicResources => unless(dynamic_resources::passes(constraints), Reason::Devices),
         _ => None,
@@ -54,7 +59,7 @@ pub fn passes_static_filters(
     constraints: &SchedulingConstraints,
 ) -> bool {
     let mut enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
-    enabled.all(|(plugin, ..)| static_failure(*plugin, nodes, at, constraints).is_none())
+    enabled.all(|(plugin, ..)| static_rejection_reason(*plugin, nodes, at, constraints).is_none())
 }
 
 /// Whether a node has room now. Relations between pods are not checked here.
@@ -69,7 +74,7 @@ pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> boo
             || !profile.is_enabled(Plugin::VolumeRestrictions)
             || volume_restrictions::rejection_reason(state, at, request).is_none())
         && (!profile.is_enabled(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
-        && volume_binding::unbound_failure(state, at, request).is_none()
+        && volume_binding::unbound_claims_rejection(state, at, request).is_none()
         && request.rejecting_plugin(at).is_none()
 }
 
@@ -86,12 +91,12 @@ pub fn rejection_reasons(state: &State, at: Ordinal, request: &Request) -> Vec<R
                 (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
             }
             Plugin::VolumeBinding => {
-                let bound = volume_binding::bound_failure(nodes, at, constraints);
-                return bound.into_iter().chain(volume_binding::unbound_failure(state, at, request)).collect();
+                let bound = volume_binding::bound_claims_rejection(nodes, at, constraints);
+                return bound.into_iter().chain(volume_binding::unbound_claims_rejection(state, at, request)).collect();
             }
             Plugin::PodTopologySpread => pod_topology_spread::rejection_reason(relations, rules, at.index()),
             Plugin::InterPodAffinity => inter_pod_affinity::rejection_reason(relations, rules, at.index()),
-            _ => static_failure(plugin, nodes, at, constraints),
+            _ => static_rejection_reason(plugin, nodes, at, constraints),
         };
         one.into_iter().collect()
     };

@@ -43,7 +43,7 @@ fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &Fami
 pub fn add_rules(relations: &mut Relations, settings: &InterPodSettings, pod: &FamilyKey, rules: &mut Rules) {
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| !constraint.soft) {
         let own = constraint.selector.matches(&*pod.labels);
-        rules.spread.push(relations.tally_of(TallyDefinition {
+        rules.spread.push(relations.ensure_tally(TallyDefinition {
             pods: CountedPods::NotTerminating(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node: false,
@@ -64,7 +64,7 @@ pub fn add_preferences(
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| constraint.soft) {
         // kube-scheduler counts the pods of the node itself, not those of its hostname.
         let by_node = constraint.topology == HOSTNAME;
-        let tally = relations.tally_of(TallyDefinition {
+        let tally = relations.ensure_tally(TallyDefinition {
             pods: CountedPods::NotTerminating(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node,

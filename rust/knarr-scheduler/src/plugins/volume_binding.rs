@@ -8,7 +8,7 @@ use crate::profile::Plugin;
 use crate::state::{Request, State};
 
 /// Why a node cannot access the volumes of the bound claims.
-pub fn bound_failure(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Option<Reason> {
+pub fn bound_claims_rejection(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Option<Reason> {
     constraints.volumes.iter().find_map(|reach| match reach {
         VolumeAffinity::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
         VolumeAffinity::Missing => Some(Reason::VolumeMissing),
@@ -16,9 +16,9 @@ pub fn bound_failure(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstra
 }
 
 /// Why the unbound claims cannot get volumes on a node. Not cached, because every reservation affects it.
-pub fn unbound_failure(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
+pub fn unbound_claims_rejection(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
     if request.unbound.is_empty() || !state.profile.is_enabled(Plugin::VolumeBinding) {
         return None;
     }
-    state.volumes.choose(&request.unbound, state.nodes.host(at)).err()
+    state.volumes.choose_volumes(&request.unbound, state.nodes.host(at)).err()
 }

@@ -33,7 +33,7 @@ pub struct AffinityTerm {
 }
 
 impl PodSelector {
-    fn of(term: &Value, namespace: &str) -> Self {
+    fn from_term(term: &Value, namespace: &str) -> Self {
         let given: Vec<Str> = list_field(term, "namespaces").iter().filter_map(Value::as_str).map(Str::from).collect();
         let selector = |field: &str| {
             let selector = term.get(field).map(LabelSelector::from_value);
@@ -66,7 +66,7 @@ pub fn parse_terms(spec: &Value, namespace: &str) -> Vec<AffinityTerm> {
         let to_term = |role: TermKind, term: &Value| AffinityTerm {
             role,
             topology: Str::from(term.str_at(&["topologyKey"])),
-            pod_selector: PodSelector::of(term, namespace),
+            pod_selector: PodSelector::from_term(term, namespace),
             nth: 0,
         };
         let required = list_field(affinity, "requiredDuringSchedulingIgnoredDuringExecution");

@@ -25,7 +25,7 @@ pub struct Gang {
 }
 
 impl Gang {
-    pub fn of(object: &Value) -> Option<Gang> {
+    pub fn from_pod(object: &Value) -> Option<Gang> {
         let group = object.str_at(&["metadata", "labels", GROUP]);
         let annotation = |name: &str| object.str_at(&["metadata", "annotations", name]);
         let min = annotation(MIN_AVAILABLE).parse().ok().filter(|min| *min > 0);

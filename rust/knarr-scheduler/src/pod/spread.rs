@@ -61,7 +61,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
         let number = |field: &str| constraint.get(field).and_then(Value::as_i64).unwrap_or(1);
         let mut selector = constraint.get("labelSelector").map(LabelSelector::from_value);
         for key in list_field(constraint, "matchLabelKeys").iter().filter_map(Value::as_str) {
-            let same = label(labels, key).map(|value| LabelSelector::from_equals([(key, value)]));
+            let same = label(labels, key).map(|value| LabelSelector::from_equality_pairs([(key, value)]));
             if let (Some(Ok(selector)), Some(same)) = (&mut selector, same) {
                 *selector = std::mem::take(selector).and(&same);
             }

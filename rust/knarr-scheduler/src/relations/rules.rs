@@ -27,8 +27,8 @@ impl Relations {
                 if profile.is_enabled(Plugin::PodTopologySpread) {
                     pod_topology_spread::add_rules(self, &profile.settings, &pod, &mut rules);
                 }
-                self.made += 1;
-                rules.serial = if rules.is_empty() { 0 } else { self.made };
+                self.last_rules_serial += 1;
+                rules.serial = if rules.is_empty() { 0 } else { self.last_rules_serial };
                 let rules = Arc::new(rules);
                 self.families[id].rules = Some(((self.rules_version(id), profile.clone()), rules.clone()));
                 rules

@@ -32,7 +32,7 @@ struct GangReadiness {
 
 impl Failure {
     /// The pod's volumes could not be bound.
-    pub fn of_volumes(assignment: Assignment, why: &str) -> Self {
+    pub fn from_volume_error(assignment: Assignment, why: &str) -> Self {
         Failure { assignment, message: format!("running PreBind plugin \"VolumeBinding\": {why}") }
     }
 }
@@ -96,10 +96,10 @@ impl Scheduler {
         self.capacity_grew |= change(&mut self.state.volumes);
     }
 
-    pub(super) fn wake_for_capacity(&mut self) {
+    pub(super) fn retry_if_capacity_grew(&mut self) {
         if std::mem::take(&mut self.capacity_grew) {
             let pods = &self.pods;
-            self.queue.release_where(|key| pods.get(key).is_some_and(|entry| !entry.pod.claims.is_empty()));
+            self.queue.unpark_matching(|key| pods.get(key).is_some_and(|entry| !entry.pod.claims.is_empty()));
         }
     }
 
@@ -125,7 +125,7 @@ impl Scheduler {
             match verdict {
                 Err(why) => {
                     let why = format!("binding volumes: {why}");
-                    outcomes.push(Outcome::Failed(Failure::of_volumes(assignment.clone(), &why)));
+                    outcomes.push(Outcome::Failed(Failure::from_volume_error(assignment.clone(), &why)));
                     refused.push(assignment.clone());
                 }
                 Ok(_) if !enough => refused.push(assignment.clone()),

@@ -69,7 +69,7 @@ impl Scheduler {
     fn scores_by_plugin(&mut self, request: &Request, feasible: &[Ordinal]) -> Vec<(Str, Vec<i64>)> {
         let mut columns = Vec::new();
         self.scratch.feasible = feasible.to_vec();
-        let (profile, plain) = (self.state.profile.clone(), Request { opinions: None, ..request.clone() });
+        let (profile, plain) = (self.state.profile.clone(), Request { plugin_results: None, ..request.clone() });
         for (plugin, name, _) in PLUGINS.iter().filter(|(plugin, ..)| profile.weight(*plugin) > 0) {
             let mut only = (*profile).clone();
             PLUGINS.iter().filter(|(each, ..)| each != plugin).for_each(|(each, ..)| only.set_weight(*each, 0));
@@ -81,7 +81,7 @@ impl Scheduler {
             columns.push((Str::from(*name), self.scratch.scores.clone()));
         }
         self.state.profile = profile;
-        for result in request.opinions.iter().flat_map(|all| all.iter()).filter(|each| !each.scores.is_empty()) {
+        for result in request.plugin_results.iter().flat_map(|all| all.iter()).filter(|each| !each.scores.is_empty()) {
             let scores = feasible.iter().map(|at| result.score(*at)).collect();
             columns.push((result.plugin.clone(), scores));
         }

@@ -52,7 +52,7 @@ impl Scheduler {
             there.filter(|entry| !entry.pod.of_daemon_set).map(|entry| (*entry.pod).clone()).collect();
         leaving.iter().for_each(|pod| self.remove_pod(&pod.namespace, &pod.name));
         let stay = leaving.into_iter().filter(|pod| !pod.deleting);
-        stay.map(|pod| Pod { node: "".into(), nominated: "".into(), opinions: None, ..pod }).collect()
+        stay.map(|pod| Pod { node: "".into(), nominated: "".into(), plugin_results: None, ..pod }).collect()
     }
 
     /// The name of the profile for pods that name none.

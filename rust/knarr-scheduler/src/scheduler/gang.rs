@@ -182,14 +182,14 @@ impl Scheduler {
         let request = self.build_request(pod)?;
         let lower = self.nominations_below(pod.priority);
         self.add_nominated_load(&lower, -1);
-        let is_cacheable = own.is_none() && lower.is_empty() && !request.has_own_constraints();
-        let found = self.place(&request, pod.priority, own.and_then(|own| own.at), is_cacheable);
+        let is_cacheable = own.is_none() && lower.is_empty() && !request.has_pod_specific_constraints();
+        let found = self.select_node(&request, pod.priority, own.and_then(|own| own.at), is_cacheable);
         if self.pod_to_explain.as_ref() == Some(key) {
             self.record_explanation(&request, &found);
         }
         self.add_nominated_load(&lower, 1);
         if found.is_err() {
-            self.state.relations.await_change(&request.rules, key);
+            self.state.relations.register_waiting_pod(&request.rules, key);
         }
         found.map(|at| (at, self.reserve_volumes(&request.unbound, at)))
     }

@@ -37,7 +37,7 @@ impl Scheduler {
     ///
     /// `first` is the pod's nominated node, which is tried first. `is_cacheable` allows caching a failure for the whole
     /// class: the pod has no nomination or volumes of its own, and must respect all other nominations.
-    pub(super) fn place(
+    pub(super) fn select_node(
         &mut self,
         request: &Request,
         priority: i64,
@@ -63,7 +63,7 @@ impl Scheduler {
         }
         let wanted = feasible_nodes_to_find(state.nodes.len(), state.profile.nodes_percent.unwrap_or(0));
         let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints);
-        let needs_only_resources = !request.has_own_constraints()
+        let needs_only_resources = !request.has_pod_specific_constraints()
             && request.constraints.ports.is_empty()
             && request.constraints.disks.is_empty();
         // Resize first: writing by index is twice as fast as pushing.
@@ -71,7 +71,7 @@ impl Scheduler {
         scores.resize(wanted, 0);
         let mut found = 0;
         let mut last = *start;
-        for index in ones_from(open, *start) {
+        for index in iter_set_bits_from(open, *start) {
             let at = Ordinal(index as u32);
             let score = load_score(class, &state.profile, &state.nodes, at);
             if score != FULL && (needs_only_resources || plugins::passes_load_filters(state, at, request)) {
@@ -141,7 +141,7 @@ impl Scheduler {
         let State { profile, nodes, relations, .. } = &mut self.state;
         let Scratch { feasible, scores, column, .. } = &mut self.scratch;
         let constraints = &*request.constraints;
-        for result in request.opinions.iter().flat_map(|all| all.iter()) {
+        for result in request.plugin_results.iter().flat_map(|all| all.iter()) {
             scores.iter_mut().zip(&*feasible).for_each(|(score, at)| *score += result.score(*at));
         }
         let mut add = |weight: i64, column: &[i64]| {
@@ -205,7 +205,7 @@ impl Scheduler {
     /// Returns all feasible nodes for a pod, with their scores. Used for explanations, and by tests that compare the
     /// scheduler with a reference implementation.
     pub fn feasible_and_scores(&mut self, object: &Value) -> Vec<(Str, i64)> {
-        let mut pod = Pod::of(object);
+        let mut pod = Pod::from_object(object);
         if !pod.node.is_empty() {
             Arc::make_mut(&mut pod.constraints).placement.node_name = pod.node.clone();
         }
@@ -264,7 +264,7 @@ fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, constraints
 const BITS: usize = usize::BITS as usize;
 
 /// Iterates over the set bits from `start`, and wraps around. A decision spends most of its time here.
-pub(super) fn ones_from(set: &FixedBitSet, start: usize) -> WrappingOnes<'_> {
+pub(super) fn iter_set_bits_from(set: &FixedBitSet, start: usize) -> WrappingOnes<'_> {
     let words = set.as_slice();
     let start = if start / BITS < words.len() { start } else { 0 };
     let at = start / BITS;

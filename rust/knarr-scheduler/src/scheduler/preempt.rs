@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use knarr_value::Str;
 
-use super::place::{format_reasons, ones_from};
+use super::place::{format_reasons, iter_set_bits_from};
 use super::{Assignment, Entry, Scheduler, Unschedulable};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
@@ -155,10 +155,10 @@ impl Scheduler {
                 return Err(message.to_owned());
             }
             // Cache the cost only if it depends on nothing but the class and the node.
-            let caches_cost = request.rules.is_empty() && !request.has_own_constraints();
+            let caches_cost = request.rules.is_empty() && !request.has_pod_specific_constraints();
             class.preemption_costs.clear_if_stale((priority, budgets.version), &state.nodes);
-            let wanted = preemption::candidates_wanted(&state.profile, state.nodes.len());
-            for at in ones_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
+            let wanted = preemption::candidate_nodes_to_find(&state.profile, state.nodes.len());
+            for at in iter_set_bits_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
                 if let Some(cost) = class.preemption_costs.get(&state.nodes, at).filter(|_| caches_cost) {
                     examined += 1;
                     found.push((at, cost));
@@ -176,7 +176,7 @@ impl Scheduler {
                             || !passes_load_filters(state, at, request)
                             || state.relations.may_allow_after_preemption(&request.rules, at.index()));
                 // Skip nodes that lack a volume: evicting pods does not free volumes.
-                let no_volume = volume_binding::unbound_failure(state, at, request).is_some()
+                let no_volume = volume_binding::unbound_claims_rejection(state, at, request).is_some()
                     && !plugins::rejection_reasons(state, at, request).iter().all(Reason::is_resolvable);
                 if !helps || no_volume {
                     continue;

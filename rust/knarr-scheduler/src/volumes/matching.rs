@@ -12,7 +12,7 @@ use crate::reason::Reason;
 
 impl Volumes {
     /// Chooses a distinct volume for each claim, or None to provision a volume. Fails if the node does not fit.
-    pub fn choose(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, Reason> {
+    pub fn choose_volumes(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, Reason> {
         let mut chosen = Vec::with_capacity(unbound.len());
         for key in unbound {
             let claim = self.claims.get(key).ok_or(Reason::NoVolume)?;

@@ -23,7 +23,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn of(name: &str, object: &Value) -> Self {
+    fn from_object(name: &str, object: &Value) -> Self {
         let text = |field: &str| Str::from(object.str_at(&["metadata", field]));
         Identity { name: name.into(), uid: text("uid"), version: text("resourceVersion") }
     }
@@ -56,13 +56,13 @@ pub struct Claim {
 }
 
 impl Claim {
-    pub fn of(name: &str, object: &Value) -> Self {
+    pub fn from_object(name: &str, object: &Value) -> Self {
         let text = |path: &[&str]| Str::from(object.str_at(path));
         let (volume, phase) = (text(&["spec", "volumeName"]), text(&["status", "phase"]));
         let completed = non_null(object, &["metadata", "annotations", BIND_COMPLETED]).is_some();
         let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
         Claim {
-            id: Identity::of(name, object),
+            id: Identity::from_object(name, object),
             controller: controller_reference(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
             bound: !volume.is_empty() && (completed || phase == "Bound"),
             volume,
@@ -122,12 +122,12 @@ pub struct Volume {
 }
 
 impl Volume {
-    pub fn of(name: &str, object: &Value) -> Self {
+    pub fn from_object(name: &str, object: &Value) -> Self {
         let text = |of: &Value, field: &str| Str::from(of.str_at(&[field]));
         let required = non_null(object, &["spec", "nodeAffinity", "required"]);
         let labels = object.path(&["metadata", "labels"]);
         Volume {
-            id: Identity::of(name, object),
+            id: Identity::from_object(name, object),
             terms: required
                 .map(|required| list_field(required, "nodeSelectorTerms").iter().map(Term::from_value).collect()),
             available: object.str_at(&["status", "phase"]) == "Available",
@@ -169,7 +169,7 @@ pub struct Class {
 }
 
 impl Class {
-    pub fn of(object: &Value) -> Self {
+    pub fn from_object(object: &Value) -> Self {
         let requirement = |each: &Value| in_requirement(each.str_at(&["key"]).into(), strings_at(each, &["values"]));
         let term = |term: &Value| Term {
             labels: list_field(term, "matchLabelExpressions").iter().map(requirement).collect(),
@@ -200,7 +200,7 @@ pub struct Capacity {
 
 impl Capacity {
     /// Parses a CSIStorageCapacity. Returns None if it has no size or no `nodeTopology`.
-    pub fn of(object: &Value) -> Option<Self> {
+    pub fn from_object(object: &Value) -> Option<Self> {
         let topology = non_null(object, &["nodeTopology"])?;
         let mut term = Term::from_value(topology);
         let equal = labels_of(topology.get("matchLabels")).into_iter();

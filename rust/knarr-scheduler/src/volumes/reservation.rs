@@ -71,7 +71,7 @@ impl Volumes {
     /// Reserves volumes for the claims on a node: existing volumes first, then those to provision. Returns nothing if
     /// the node does not fit, which is possible only in a profile without VolumeBinding.
     pub(crate) fn reserve(&mut self, unbound: &[ClaimName], host: Host<'_>) -> Vec<Reservation> {
-        let chosen = self.choose(unbound, host).unwrap_or_default();
+        let chosen = self.choose_volumes(unbound, host).unwrap_or_default();
         let reservation = |(key, volume): (&ClaimName, Option<&Str>)| {
             let (claim, volume) = (self.claims.get(key)?, volume.and_then(|name| self.volumes.get(name)));
             let writes = match volume {

@@ -56,7 +56,7 @@ fn object_decl(schema: &Value, object: bool) -> Decl {
     Decl::object(properties.iter().map(|(name, inner)| Property {
         name,
         decl: child_decl(inner),
-        always: required.contains(name.as_str()) && inner.get("default").is_none_or(Value::is_null),
+        always_present: required.contains(name.as_str()) && inner.get("default").is_none_or(Value::is_null),
     }))
 }
 

@@ -5,9 +5,9 @@
 
 use knarr_value::{Map, Str, Value};
 
-use super::{Custom, prune, prune_to_schema};
+use super::{CustomKind, prune, prune_to_schema};
 
-impl Custom {
+impl CustomKind {
     /// `spec.conversion.webhook` of the definition, if a webhook converts between the versions.
     pub fn webhook(&self) -> Option<&Value> {
         self.webhook.as_ref()

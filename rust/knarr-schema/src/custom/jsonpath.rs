@@ -65,7 +65,7 @@ impl JsonPath {
             });
             text = parser.rest;
         }
-        let (blocks, has_stray_end) = nest_blocks(&mut paths.into_iter(), 0)?;
+        let (blocks, has_stray_end) = group_into_blocks(&mut paths.into_iter(), 0)?;
         Ok(Self { blocks, has_stray_end })
     }
 
@@ -92,14 +92,14 @@ impl JsonPath {
 }
 
 /// Groups paths into blocks up to the next `{end}`. Also returns whether an `{end}` was found.
-fn nest_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
+fn group_into_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
     let mut blocks = Vec::new();
     while let Some(mut path) = paths.next() {
         let [end, range] = ["end", "range"].map(|word| Step::Word(word.into()));
         if path.contains(&end) {
             return Ok((blocks, true));
         }
-        let body = if path.contains(&range) { Some(nest_blocks(paths, increase_depth(depth)?)?.0) } else { None };
+        let body = if path.contains(&range) { Some(group_into_blocks(paths, increase_depth(depth)?)?.0) } else { None };
         path.retain(|step| *step != range);
         blocks.push(Block(path, body));
     }

@@ -8,7 +8,7 @@ use super::node::{ChildSchema, List, Node};
 use crate::error::FieldError;
 use crate::formats;
 use crate::path::Path;
-use crate::rules::meta::{Finalizers, Meta};
+use crate::rules::meta::{Finalizers, MetadataRule};
 use crate::rules::scope::{Frame, NoGroups, Scope};
 
 /// Reports duplicates in all lists of type `set` or `map`.
@@ -131,5 +131,6 @@ fn check_metadata(mut metadata: Value, path: &Path<'_>, errors: &mut Vec<FieldEr
     let namespaced = !metadata.str_at(&["namespace"]).is_empty();
     let frame = Frame::new(&metadata, None, None);
     let scope = Scope { value: &metadata, old: None, path, frame: &frame, groups: &NoGroups };
-    Meta::Create { name: formats::validate_path_segment, namespaced, finalizers: Finalizers::Any }.run(&scope, errors);
+    MetadataRule::Create { name: formats::validate_path_segment, namespaced, finalizers: Finalizers::Any }
+        .run(&scope, errors);
 }

@@ -55,7 +55,7 @@ pub struct Version {
 
 /// The schemas and version settings of a compiled custom kind.
 #[derive(Debug)]
-pub struct Custom {
+pub struct CustomKind {
     own: Arc<Version>,
     /// All versions of the kind, served or not.
     versions: Vec<Arc<Version>>,
@@ -73,7 +73,7 @@ pub struct Custom {
     scale: Option<[Vec<Str>; 3]>,
 }
 
-impl Custom {
+impl CustomKind {
     /// Compiles one version. Fails if the type table lacks ObjectMeta.
     pub fn build(
         doc: &CustomDoc,
@@ -111,7 +111,7 @@ impl Custom {
     }
 
     /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
-    pub fn link_versions(versions: &mut [&mut Custom]) -> Result<Vec<bool>, CompileError> {
+    pub fn link_versions(versions: &mut [&mut CustomKind]) -> Result<Vec<bool>, CompileError> {
         let all: Vec<Arc<Version>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
         let stored = versions.iter().position(|one| one.is_storage);
         let stored = stored.ok_or_else(|| CompileError::new("custom", "no version is stored"))?;

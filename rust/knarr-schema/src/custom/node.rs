@@ -50,9 +50,9 @@ pub struct Node {
     pub kind: Kind,
     pub nullable: bool,
     /// Unknown fields are kept.
-    pub preserve: bool,
+    pub preserves_unknown_fields: bool,
     /// This node or an ancestor preserves unknown fields. Only field ownership uses this.
-    pub open: bool,
+    pub in_preserving_subtree: bool,
     /// Whether the value has its own apiVersion, kind and metadata. True for the root.
     pub embedded: bool,
     pub int_or_string: bool,
@@ -218,8 +218,8 @@ impl Builder {
                 _ => Kind::Any,
             },
             nullable: flag("nullable"),
-            preserve,
-            open,
+            preserves_unknown_fields: preserve,
+            in_preserving_subtree: open,
             embedded: flag("x-kubernetes-embedded-resource"),
             int_or_string: flag("x-kubernetes-int-or-string"),
             plain_text: matches!(text("format"), "" | "byte"),

@@ -23,7 +23,7 @@ pub fn prune(
     path: &Path<'_>,
     unknown: &mut Vec<String>,
 ) {
-    let preserves_unknown = preserves_unknown || node.is_some_and(|node| node.preserve);
+    let preserves_unknown = preserves_unknown || node.is_some_and(|node| node.preserves_unknown_fields);
     match value {
         Value::Map(_) if preserves_unknown && node.is_none() => {}
         Value::Map(map) => {

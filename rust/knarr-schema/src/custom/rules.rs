@@ -82,7 +82,7 @@ impl Rule {
     }
 
     /// Whether the rule reads `oldSelf`.
-    pub fn is_transition(&self) -> bool {
+    pub fn is_transition_rule(&self) -> bool {
         self.expression.as_ref().is_ok_and(|expression| expression.uses_variable(1))
     }
 
@@ -330,7 +330,7 @@ impl Evaluation {
                     continue;
                 }
             };
-            if rule.is_transition() && old.is_none() && !rule.texts.optional_old {
+            if rule.is_transition_rule() && old.is_none() && !rule.texts.optional_old {
                 continue;
             }
             let variables = || -> knarr_cel::Result<Vec<Val<'a>>> {
@@ -403,7 +403,7 @@ impl Evaluation {
             },
             _ => error_for_reason(&rule.texts.reason, &here, kind, default()),
         };
-        if !rule.is_transition() && correlation.is_unchanged(&mut self.unchanged) {
+        if !rule.is_transition_rule() && correlation.is_unchanged(&mut self.unchanged) {
             self.warning_bytes += error.detail.len();
             self.warnings.extend((self.warning_bytes <= ERROR_BYTES_MAX).then_some(error));
         } else {

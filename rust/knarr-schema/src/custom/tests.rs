@@ -12,8 +12,8 @@ fn types() -> TypeTable {
     TypeTable::load(TYPES).expect("a sound table")
 }
 
-fn custom(schema: serde_json::Value, version: &str, stored: bool) -> Custom {
-    Custom::build(&CustomDoc { schema, stored, served: true, webhook: None }, version, &types(), true, None)
+fn custom(schema: serde_json::Value, version: &str, stored: bool) -> CustomKind {
+    CustomKind::build(&CustomDoc { schema, stored, served: true, webhook: None }, version, &types(), true, None)
         .expect("compiles")
 }
 
@@ -72,14 +72,14 @@ fn versions_are_linked() {
     let mut narrow = schema();
     narrow["properties"]["spec"]["properties"].as_object_mut().expect("an object").remove("size");
     let (mut one, mut two) = (custom(schema(), "v1", false), custom(narrow, "v2", true));
-    assert_eq!(Custom::link_versions(&mut [&mut one, &mut two]).expect("one is stored"), [true, true]);
+    assert_eq!(CustomKind::link_versions(&mut [&mut one, &mut two]).expect("one is stored"), [true, true]);
     let object = value!({"metadata": {}, "spec": {"size": 1, "tags": {"a": "b"}}});
     assert_eq!(one.to_stored(&object).get("spec"), Some(&value!({"tags": {"a": "b"}})));
     let stored = one.to_stored(&object).into_owned();
     assert!(!one.can_serve_unchanged(one.schema_tag()) && two.can_serve_unchanged(one.schema_tag()));
     let read = Value::Map(one.convert_record(one.schema_tag(), stored.as_map().expect("a map").clone()));
     assert_eq!(read.get("spec"), Some(&value!({"tags": {"a": "b"}})), "defaults are those of the stored version");
-    assert!(Custom::link_versions(&mut [&mut custom(schema(), "v1", false)]).is_err());
+    assert!(CustomKind::link_versions(&mut [&mut custom(schema(), "v1", false)]).is_err());
 }
 
 #[test]
@@ -91,10 +91,10 @@ fn a_webhook_converts_between_versions() {
     let version = |name: &str, field: &str, stored: bool| {
         let webhook = Some(serde_json::json!({"conversionReviewVersions": ["v1"]}));
         let doc = CustomDoc { schema: schema(field), stored, served: true, webhook };
-        Custom::build(&doc, name, &types(), false, None).expect("compiles")
+        CustomKind::build(&doc, name, &types(), false, None).expect("compiles")
     };
     let (mut one, mut two) = (version("v1", "address", true), version("v2", "host", false));
-    Custom::link_versions(&mut [&mut one, &mut two]).expect("one is stored");
+    CustomKind::link_versions(&mut [&mut one, &mut two]).expect("one is stored");
     let form = one.schema_tag().clone();
     assert_eq!((one.conversion_source(&form), two.conversion_source(&form)), (None, Some("v1")));
     assert_eq!(

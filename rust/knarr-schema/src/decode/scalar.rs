@@ -17,7 +17,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Canonicalizes a special scalar. Returns None if the value has the wrong JSON type.
-pub fn decode_special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
+pub fn decode_special_scalar(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
     match (shape, value) {
         (Shape::Quantity, Value::Str(s)) => Some(decode_quantity(s)),
         (Shape::Quantity, Value::Int(_) | Value::Float(_)) => Some(decode_quantity(&value.to_string())),

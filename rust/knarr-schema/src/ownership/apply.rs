@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use knarr_value::{Str, TypeTable, Value, json};
 
-use super::entries::{self, Identity};
+use super::entries::{self, ManagerIdentity};
 use super::set::{Set, format_path};
 use super::shape::TypeRef;
 use super::versions::{Change, Changes};
@@ -99,7 +99,7 @@ fn check_kind(schema: Schema<'_>, config: &Value, manager: &Manager) -> Result<(
 }
 
 /// The conflicting fields of each manager.
-type ConflictsByManager = Vec<(Identity, Set)>;
+type ConflictsByManager = Vec<(ManagerIdentity, Set)>;
 
 enum ApplyFailure {
     Conflicts(ConflictsByManager),
@@ -119,7 +119,7 @@ struct Applier<'a> {
     schema: Schema<'a>,
     old: &'a Value,
     config: &'a Value,
-    who: Identity,
+    who: ManagerIdentity,
     now: WallTime,
 }
 
@@ -132,13 +132,13 @@ impl Applier<'_> {
         let set = writable.filter(walk::paths_of(types, type_ref, self.config));
         let parse = |entry: &Value| entries::parse_field_set(entry).map_err(ApplyFailure::InvalidFieldSet);
         let mut last = None;
-        let mut sets: Vec<(Identity, Set)> = Vec::with_capacity(list.len() + 1);
+        let mut sets: Vec<(ManagerIdentity, Set)> = Vec::with_capacity(list.len() + 1);
         for entry in &list {
             let parsed = parse(entry)?;
             if self.who.matches(entry) {
                 last = Some((Str::from(entry.str_at(&["apiVersion"])), parsed));
             } else {
-                sets.push((Identity::of(entry), parsed));
+                sets.push((ManagerIdentity::of(entry), parsed));
             }
         }
         let merged = match last {
@@ -285,7 +285,7 @@ fn allowed_by_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) 
         return None;
     }
     let diff = walk::compare(types, type_ref, &last, live);
-    Some(walk::paths_of(types, type_ref, &last).difference(&diff.taken).difference(&diff.removed))
+    Some(walk::paths_of(types, type_ref, &last).difference(&diff.changed_or_added).difference(&diff.removed))
 }
 
 /// Keep the annotation of client-side apply up to date, so that a user can switch back to it.

@@ -17,18 +17,23 @@ const ANCIENT_MANAGER: &str = "ancient-changes";
 
 /// Identifies the manager of a managedFields entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ManagerIdentity {
     pub manager: Str,
     pub apply: bool,
     pub api_version: Str,
     pub subresource: Str,
 }
 
-impl Identity {
-    pub fn of(entry: &Value) -> Identity {
+impl ManagerIdentity {
+    pub fn of(entry: &Value) -> ManagerIdentity {
         let text = |name: &str| Str::from(entry.get(name).and_then(Value::as_str).unwrap_or_default());
         let apply = entry.get("operation").and_then(Value::as_str) == Some("Apply");
-        Identity { manager: text("manager"), apply, api_version: text("apiVersion"), subresource: text("subresource") }
+        ManagerIdentity {
+            manager: text("manager"),
+            apply,
+            api_version: text("apiVersion"),
+            subresource: text("subresource"),
+        }
     }
 
     /// The fields that identify an entry, as a sortable key.
@@ -111,12 +116,12 @@ pub(super) fn set_time(entry: &mut Value, now: WallTime) {
         return entry.set_path(&["time"], now.rfc3339());
     }
     let fields = entry.get("fieldsV1").cloned().unwrap_or_default();
-    *entry = Identity::of(entry).new_entry(Some(now), fields);
+    *entry = ManagerIdentity::of(entry).new_entry(Some(now), fields);
 }
 
 /// Validates entries from a client and brings them into canonical form. Errors are those of DecodeManagedFields.
 pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
-    let identities: Vec<Identity> = list.iter().map(Identity::of).collect();
+    let identities: Vec<ManagerIdentity> = list.iter().map(ManagerIdentity::of).collect();
     let mut positions = BTreeMap::new();
     let mut out: Vec<Value> = Vec::with_capacity(list.len());
     for (i, entry) in list.iter().enumerate() {
@@ -169,27 +174,28 @@ pub(super) fn sort(list: &mut [Value]) {
 
 /// Merges the oldest update entries into one per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
 pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
-    let updates = |list: &[Value]| list.iter().filter(|e| !Identity::of(e).apply).count();
+    let updates = |list: &[Value]| list.iter().filter(|e| !ManagerIdentity::of(e).apply).count();
     let mut length = updates(list);
     if length <= UPDATE_MANAGERS_MAX {
         return;
     }
     let time = |e: &Value| Str::from(e.get("time").and_then(Value::as_str).unwrap_or_default());
-    let mut oldest: Vec<(Str, String, Identity)> = list
+    let mut oldest: Vec<(Str, String, ManagerIdentity)> = list
         .iter()
-        .filter_map(|e| Some(Identity::of(e)).filter(|i| !i.apply).map(|i| (time(e), i.sort_key(), i)))
+        .filter_map(|e| Some(ManagerIdentity::of(e)).filter(|i| !i.apply).map(|i| (time(e), i.sort_key(), i)))
         .collect();
     oldest.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
     let mut slots: Vec<Option<Value>> = std::mem::take(list).into_iter().map(Some).collect();
-    let identities: Vec<Identity> = slots.iter().flatten().map(Identity::of).collect();
+    let identities: Vec<ManagerIdentity> = slots.iter().flatten().map(ManagerIdentity::of).collect();
     let mut positions = BTreeMap::new();
     for (position, identity) in identities.iter().enumerate() {
         positions.entry(identity.key()).or_insert(position);
     }
-    let mut take =
-        |identity: &Identity| positions.get(&identity.key()).and_then(|position: &usize| slots[*position].take());
-    let mut first_of: BTreeMap<&str, &Identity> = BTreeMap::new();
-    let mut buckets: BTreeMap<&str, Bucket> = BTreeMap::new();
+    let mut take = |identity: &ManagerIdentity| {
+        positions.get(&identity.key()).and_then(|position: &usize| slots[*position].take())
+    };
+    let mut first_of: BTreeMap<&str, &ManagerIdentity> = BTreeMap::new();
+    let mut buckets: BTreeMap<&str, MergedUpdateEntry> = BTreeMap::new();
     for (_, _, identity) in &oldest {
         if length <= UPDATE_MANAGERS_MAX {
             break;
@@ -200,14 +206,14 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
             continue;
         };
         let bucket = buckets.entry(version).or_insert_with(|| {
-            let identity = Identity {
+            let identity = ManagerIdentity {
                 manager: ANCIENT_MANAGER.into(),
                 apply: false,
                 api_version: version.into(),
                 subresource: Str::default(),
             };
             let older = take(&identity).or_else(|| take(first));
-            Bucket {
+            MergedUpdateEntry {
                 set: older.as_ref().map(parse_field_set).and_then(Result::ok).unwrap_or_default(),
                 identity,
                 time: None,
@@ -219,17 +225,17 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
         length -= 1;
     }
     list.extend(slots.into_iter().flatten());
-    list.extend(buckets.into_values().map(Bucket::into_entry));
+    list.extend(buckets.into_values().map(MergedUpdateEntry::into_entry));
 }
 
 /// The oldest updates of one version, merged.
-struct Bucket {
-    identity: Identity,
+struct MergedUpdateEntry {
+    identity: ManagerIdentity,
     set: Set,
     time: Option<Value>,
 }
 
-impl Bucket {
+impl MergedUpdateEntry {
     fn into_entry(self) -> Value {
         let mut entry = self.identity.new_entry(None, self.set.to_value());
         if let (Some(map), Some(when)) = (entry.as_map_mut(), self.time) {

@@ -26,7 +26,7 @@ use knarr_base::WallTime;
 use knarr_value::{Str, Value};
 
 pub use apply::apply;
-use entries::Identity;
+use entries::ManagerIdentity;
 pub use entries::UPDATE_MANAGERS_MAX;
 use set::Set;
 use versions::{Change, Changes};
@@ -49,9 +49,9 @@ impl Manager {
         Manager { name: name.into(), subresource: subresource.into(), api_version: api_version.into() }
     }
 
-    fn identity(&self, apply: bool) -> Identity {
+    fn identity(&self, apply: bool) -> ManagerIdentity {
         let manager = if self.name.is_empty() { "unknown".into() } else { self.name.clone() };
-        Identity { manager, apply, api_version: self.api_version.clone(), subresource: self.subresource.clone() }
+        ManagerIdentity { manager, apply, api_version: self.api_version.clone(), subresource: self.subresource.clone() }
     }
 }
 
@@ -111,7 +111,7 @@ fn take_ownership(
     schema: Schema<'_>,
     old: &Value,
     new: &Value,
-    writer: &Identity,
+    writer: &ManagerIdentity,
     list: &mut Vec<Value>,
     now: WallTime,
 ) {
@@ -154,7 +154,7 @@ fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Differ
         let mut managed = Set::default();
         managed.insert(&MANAGED_FIELDS.iter().map(|p| set::Element::field(p)).collect::<Vec<_>>());
         diff.removed = diff.removed.without_subtrees(&managed);
-        diff.taken = diff.taken.without_subtrees(&managed);
+        diff.changed_or_added = diff.changed_or_added.without_subtrees(&managed);
     }
     diff
 }
@@ -182,7 +182,7 @@ fn set_managed_fields(object: &mut Value, list: Vec<Value>) {
 
 /// Restore the old timestamps if nothing else changed, because a write that changes nothing must not create a new
 /// revision. Source: apiserver `handlers/fieldmanager/equality.go`.
-pub fn keep_times_if_same(live: &Value, new: &mut Value) {
+pub fn keep_timestamps_if_unchanged(live: &Value, new: &mut Value) {
     let (Some(Value::List(old)), Some(Value::List(now))) = (live.path(MANAGED_FIELDS), new.path(MANAGED_FIELDS)) else {
         return;
     };

@@ -239,7 +239,7 @@ impl Set {
 
     /// Removes the members of `other`, but keeps what is below them.
     pub(super) fn subtract(&mut self, other: &Set) {
-        self.update_common(other, |node, gone| {
+        self.update_shared_nodes(other, |node, gone| {
             node.member &= !gone.member;
             node.below.subtract(&gone.below);
         });
@@ -252,14 +252,14 @@ impl Set {
     }
 
     fn remove_subtrees(&mut self, other: &Set) {
-        self.update_common(other, |node, gone| match gone.member {
+        self.update_shared_nodes(other, |node, gone| match gone.member {
             true => *node = Node::default(),
             false => node.below.remove_subtrees(&gone.below),
         });
     }
 
     /// Changes the nodes that both sets have, and removes those that become empty.
-    fn update_common(&mut self, other: &Set, change: impl Fn(&mut Node, &Node)) {
+    fn update_shared_nodes(&mut self, other: &Set, change: impl Fn(&mut Node, &Node)) {
         for (element, theirs) in &other.0 {
             let Some(node) = self.0.get_mut(element) else { continue };
             change(node, theirs);

@@ -23,9 +23,9 @@ pub(super) enum TypeRef<'a> {
 
 /// The resolved type of a value: scalar, list or map.
 #[derive(Clone, Copy)]
-pub(super) enum Atom<'a> {
+pub(super) enum ResolvedType<'a> {
     Scalar(Scalar),
-    List { relation: Relation<'a>, element: TypeRef<'a> },
+    List { relation: ListMergeStrategy<'a>, element: TypeRef<'a> },
     Map { atomic: bool, fields: Fields<'a>, values: TypeRef<'a> },
 }
 
@@ -76,7 +76,7 @@ pub(super) enum Scalar {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Relation<'a> {
+pub(super) enum ListMergeStrategy<'a> {
     Atomic,
     Set,
     Keys(&'a [Str]),
@@ -84,41 +84,49 @@ pub(super) enum Relation<'a> {
 
 impl<'a> TypeRef<'a> {
     /// Resolves the type. Without a schema, it is deduced from the value.
-    pub fn resolve(self, types: &'a TypeTable, value: Option<&Value>) -> Atom<'a> {
+    pub fn resolve(self, types: &'a TypeTable, value: Option<&Value>) -> ResolvedType<'a> {
         match self {
             TypeRef::Field(field) => match &field.shape {
                 Shape::List(inner) => {
                     let relation = match field.list {
-                        ListType::None | ListType::Atomic => Relation::Atomic,
-                        ListType::Set => Relation::Set,
-                        ListType::Map => Relation::Keys(&field.keys),
+                        ListType::None | ListType::Atomic => ListMergeStrategy::Atomic,
+                        ListType::Set => ListMergeStrategy::Set,
+                        ListType::Map => ListMergeStrategy::Keys(&field.keys),
                     };
-                    Atom::List { relation, element: TypeRef::Shape(inner) }
+                    ResolvedType::List { relation, element: TypeRef::Shape(inner) }
                 }
                 Shape::Map(inner) => {
-                    Atom::Map { atomic: field.map_atomic, fields: Fields::None, values: TypeRef::Shape(inner) }
+                    ResolvedType::Map { atomic: field.map_atomic, fields: Fields::None, values: TypeRef::Shape(inner) }
                 }
                 Shape::Struct(id) => resolve_type(types, *id, field.map_atomic),
                 other => TypeRef::Shape(other).resolve(types, value),
             },
             TypeRef::Type(id) => resolve_type(types, id, false),
             TypeRef::Shape(shape) => match shape {
-                Shape::Str | Shape::Bytes => Atom::Scalar(Scalar::Text),
-                Shape::Int32 | Shape::Int64 | Shape::Double => Atom::Scalar(Scalar::Number),
-                Shape::Bool => Atom::Scalar(Scalar::Boolean),
-                Shape::Time | Shape::MicroTime | Shape::Quantity | Shape::IntOrString => Atom::Scalar(Scalar::Untyped),
+                Shape::Str | Shape::Bytes => ResolvedType::Scalar(Scalar::Text),
+                Shape::Int32 | Shape::Int64 | Shape::Double => ResolvedType::Scalar(Scalar::Number),
+                Shape::Bool => ResolvedType::Scalar(Scalar::Boolean),
+                Shape::Time | Shape::MicroTime | Shape::Quantity | Shape::IntOrString => {
+                    ResolvedType::Scalar(Scalar::Untyped)
+                }
                 Shape::Struct(id) => resolve_type(types, *id, false),
-                Shape::List(inner) => Atom::List { relation: Relation::Atomic, element: TypeRef::Shape(inner) },
-                Shape::Map(inner) => Atom::Map { atomic: false, fields: Fields::None, values: TypeRef::Shape(inner) },
+                Shape::List(inner) => {
+                    ResolvedType::List { relation: ListMergeStrategy::Atomic, element: TypeRef::Shape(inner) }
+                }
+                Shape::Map(inner) => {
+                    ResolvedType::Map { atomic: false, fields: Fields::None, values: TypeRef::Shape(inner) }
+                }
                 _ => TypeRef::Deduced.resolve(types, value),
             },
             TypeRef::Node(node, meta) => resolve_node(node, meta, value),
             TypeRef::Deduced => match value {
-                Some(Value::List(_)) => Atom::List { relation: Relation::Atomic, element: TypeRef::Deduced },
-                Some(Value::Map(_)) | None | Some(Value::Null) => {
-                    Atom::Map { atomic: false, fields: Fields::None, values: TypeRef::Deduced }
+                Some(Value::List(_)) => {
+                    ResolvedType::List { relation: ListMergeStrategy::Atomic, element: TypeRef::Deduced }
                 }
-                Some(_) => Atom::Scalar(Scalar::Untyped),
+                Some(Value::Map(_)) | None | Some(Value::Null) => {
+                    ResolvedType::Map { atomic: false, fields: Fields::None, values: TypeRef::Deduced }
+                }
+                Some(_) => ResolvedType::Scalar(Scalar::Untyped),
             },
         }
     }
@@ -138,39 +146,39 @@ impl<'a> TypeRef<'a> {
     }
 }
 
-fn resolve_type(types: &TypeTable, id: TypeId, atomic: bool) -> Atom<'_> {
+fn resolve_type(types: &TypeTable, id: TypeId, atomic: bool) -> ResolvedType<'_> {
     let ty = types.get(id);
-    Atom::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: TypeRef::Deduced }
+    ResolvedType::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: TypeRef::Deduced }
 }
 
 /// Resolves the type of a custom schema node. Source: kube-openapi `schemaconv`.
-fn resolve_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> {
+fn resolve_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> ResolvedType<'a> {
     let element = node.items.as_deref().map_or(TypeRef::Deduced, |items| TypeRef::Node(items, meta));
     let list = || {
         let relation = match &node.list {
-            List::Atomic => Relation::Atomic,
-            List::Set => Relation::Set,
-            List::Map(keys) => Relation::Keys(keys),
+            List::Atomic => ListMergeStrategy::Atomic,
+            List::Set => ListMergeStrategy::Set,
+            List::Map(keys) => ListMergeStrategy::Keys(keys),
         };
-        Atom::List { relation, element }
+        ResolvedType::List { relation, element }
     };
     match node.kind {
         Kind::Any => match value {
             Some(Value::List(_)) => list(),
             Some(Value::Map(_) | Value::Null) | None => resolve_object(node, meta),
-            Some(_) => Atom::Scalar(Scalar::Untyped),
+            Some(_) => ResolvedType::Scalar(Scalar::Untyped),
         },
         Kind::Object => resolve_object(node, meta),
         Kind::Array => list(),
-        Kind::String if node.plain_text => Atom::Scalar(Scalar::Text),
-        Kind::String => Atom::Scalar(Scalar::Untyped),
-        Kind::Integer | Kind::Number => Atom::Scalar(Scalar::Number),
-        Kind::Boolean => Atom::Scalar(Scalar::Boolean),
+        Kind::String if node.plain_text => ResolvedType::Scalar(Scalar::Text),
+        Kind::String => ResolvedType::Scalar(Scalar::Untyped),
+        Kind::Integer | Kind::Number => ResolvedType::Scalar(Scalar::Number),
+        Kind::Boolean => ResolvedType::Scalar(Scalar::Boolean),
     }
 }
 
-fn resolve_object(node: &Node, meta: TypeId) -> Atom<'_> {
-    Atom::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: TypeRef::Deduced }
+fn resolve_object(node: &Node, meta: TypeId) -> ResolvedType<'_> {
+    ResolvedType::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: TypeRef::Deduced }
 }
 
 /// The schema of a map's entry; `None` if there is no such field.
@@ -187,28 +195,28 @@ pub(super) fn entry_type<'a>(fields: Fields<'a>, values: TypeRef<'a>, key: &str)
             (None, AdditionalProperties::Allowed(true)) => Some(TypeRef::Deduced),
             (None, AdditionalProperties::Allowed(false)) => None,
             (None, AdditionalProperties::Unset) => {
-                (node.open || node.properties.is_empty()).then_some(TypeRef::Deduced)
+                (node.in_preserving_subtree || node.properties.is_empty()).then_some(TypeRef::Deduced)
             }
         },
     }
 }
 
 /// The path element of a list's item. Errors have structured-merge-diff's texts.
-pub(super) fn item_element(
+pub(super) fn path_element_for_item(
     types: &TypeTable,
-    relation: Relation<'_>,
+    relation: ListMergeStrategy<'_>,
     element: TypeRef<'_>,
     value: &Value,
 ) -> Result<Element, String> {
     match relation {
-        Relation::Atomic => Err("invalid indexing of non-associative list".into()),
-        Relation::Set => match value {
+        ListMergeStrategy::Atomic => Err("invalid indexing of non-associative list".into()),
+        ListMergeStrategy::Set => match value {
             Value::Map(_) => Err("associative list without keys has an element that's a map type".into()),
             Value::List(_) => Err("not supported: associative list with lists as elements".into()),
             Value::Null => Err("associative list without keys has an element that's an explicit null".into()),
             scalar => Ok(Element::Value(scalar.clone())),
         },
-        Relation::Keys(keys) => {
+        ListMergeStrategy::Keys(keys) => {
             let Value::Map(map) = value else {
                 let what = if value.is_null() { "a null element" } else { "non-map elements" };
                 return Err(format!("associative list with keys may not have {what}"));
@@ -217,7 +225,7 @@ pub(super) fn item_element(
             for key in keys {
                 if let Some(have) = map.get(key) {
                     fields.push((key.clone(), have.clone()));
-                } else if let Atom::Map { fields: declared, .. } = element.resolve(types, None)
+                } else if let ResolvedType::Map { fields: declared, .. } = element.resolve(types, None)
                     && let Some(default) = declared.key_default(types, key)
                 {
                     fields.push((key.clone(), default));

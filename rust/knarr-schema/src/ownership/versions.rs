@@ -9,7 +9,7 @@ use super::compare_objects;
 use super::reset::{self, WritableFields};
 use super::set::Set;
 use super::shape::TypeRef;
-use crate::custom::Custom;
+use crate::custom::CustomKind;
 
 /// The served versions of a kind.
 pub trait Versions {
@@ -31,7 +31,7 @@ pub struct Schema<'a> {
 enum Root<'a> {
     Type(TypeId),
     /// A custom kind and its name.
-    Custom(&'a Custom, &'a str),
+    Custom(&'a CustomKind, &'a str),
 }
 
 impl<'a> Schema<'a> {
@@ -41,7 +41,7 @@ impl<'a> Schema<'a> {
     }
 
     /// Creates the schema of the custom kind named `kind`.
-    pub fn custom(types: &'a TypeTable, custom: &'a Custom, kind: &'a str) -> Self {
+    pub fn custom(types: &'a TypeTable, custom: &'a CustomKind, kind: &'a str) -> Self {
         Self { types, root: Root::Custom(custom, kind), versions: None }
     }
 
@@ -136,5 +136,5 @@ impl<'a> Changes<'a> {
 fn compute_change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> Change {
     let writable = schema.writable_fields(subresource);
     let diff = compare_objects(schema, old, new);
-    Change { removed: writable.filter(diff.removed), taken: writable.filter(diff.taken) }
+    Change { removed: writable.filter(diff.removed), taken: writable.filter(diff.changed_or_added) }
 }

@@ -8,7 +8,7 @@ use knarr_value::{Map, Str, TypeTable, Value};
 
 use super::LISTED_BYTES_MAX;
 use super::set::{Element, Set};
-use super::shape::{Atom, Fields, Relation, Scalar, TypeRef, entry_type, item_element};
+use super::shape::{Fields, ListMergeStrategy, ResolvedType, Scalar, TypeRef, entry_type, path_element_for_item};
 
 /// All paths in `value`: leaves, list items, map entries and empty structs.
 pub(super) fn paths_of(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Set {
@@ -19,10 +19,10 @@ pub(super) fn paths_of(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) 
 
 fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
     match type_ref.resolve(types, Some(value)) {
-        Atom::Scalar(_) | Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => {
-            set.insert(path)
-        }
-        Atom::List { relation, element } => {
+        ResolvedType::Scalar(_)
+        | ResolvedType::List { relation: ListMergeStrategy::Atomic, .. }
+        | ResolvedType::Map { atomic: true, .. } => set.insert(path),
+        ResolvedType::List { relation, element } => {
             let items = value.items();
             for (pe, positions) in item_positions(types, relation, element, items) {
                 path.push(pe);
@@ -34,7 +34,7 @@ fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: 
                 path.pop();
             }
         }
-        Atom::Map { fields, values, .. } => {
+        ResolvedType::Map { fields, values, .. } => {
             let Some(map) = value.as_map() else { return };
             for (key, value) in map {
                 let Some(type_ref) = entry_type(fields, values, key) else { continue };
@@ -52,13 +52,13 @@ fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: 
 /// The positions of the items in an associative list; invalid items have none.
 fn item_positions(
     types: &TypeTable,
-    relation: Relation<'_>,
+    relation: ListMergeStrategy<'_>,
     element: TypeRef<'_>,
     items: &[Value],
 ) -> BTreeMap<Element, Vec<usize>> {
     let mut positions: BTreeMap<Element, Vec<usize>> = BTreeMap::new();
     for (i, value) in items.iter().enumerate() {
-        if let Ok(pe) = item_element(types, relation, element, value) {
+        if let Ok(pe) = path_element_for_item(types, relation, element, value) {
             positions.entry(pe).or_default().push(i);
         }
     }
@@ -70,7 +70,7 @@ fn item_positions(
 pub(super) struct Difference {
     pub removed: Set,
     /// The changed or added paths, which the writer now owns.
-    pub taken: Set,
+    pub changed_or_added: Set,
 }
 
 /// Compares two values of one type. Equal parts are skipped after a simple comparison, so the cost depends on the
@@ -108,7 +108,7 @@ impl<'a> Comparison<'a> {
         };
         if !leaf {
             if old.is_none() {
-                self.out.taken.insert(&self.path);
+                self.out.changed_or_added.insert(&self.path);
             } else if new.is_none() {
                 self.out.removed.insert(&self.path);
             }
@@ -128,11 +128,14 @@ impl<'a> Comparison<'a> {
         // Compare empty lists and maps as leaves, so that a change between empty and null is detected.
         let (empty_lists, empty_maps) = (empty_list(old) && empty_list(new), empty_map(old) && empty_map(new));
         match type_ref.resolve(self.types, Some(sample)) {
-            Atom::List { relation: relation @ (Relation::Set | Relation::Keys(_)), element } if !empty_lists => {
+            ResolvedType::List {
+                relation: relation @ (ListMergeStrategy::Set | ListMergeStrategy::Keys(_)),
+                element,
+            } if !empty_lists => {
                 self.compare_lists(relation, element, old.map_or(&[], Value::items), new.map_or(&[], Value::items));
                 false
             }
-            Atom::Map { atomic: false, fields, values } if !empty_maps => {
+            ResolvedType::Map { atomic: false, fields, values } if !empty_maps => {
                 let empty = Map::default();
                 let (old, new) =
                     (old.and_then(Value::as_map).unwrap_or(&empty), new.and_then(Value::as_map).unwrap_or(&empty));
@@ -149,7 +152,7 @@ impl<'a> Comparison<'a> {
             _ => {
                 match (old, new) {
                     (Some(_), None) => self.out.removed.insert(&self.path),
-                    _ => self.out.taken.insert(&self.path),
+                    _ => self.out.changed_or_added.insert(&self.path),
                 }
                 true
             }
@@ -173,7 +176,7 @@ impl<'a> Comparison<'a> {
         self.path.pop();
     }
 
-    fn compare_lists(&mut self, relation: Relation<'a>, element: TypeRef<'a>, old: &[Value], new: &[Value]) {
+    fn compare_lists(&mut self, relation: ListMergeStrategy<'a>, element: TypeRef<'a>, old: &[Value], new: &[Value]) {
         let lefts = item_positions(self.types, relation, element, old);
         let rights = item_positions(self.types, relation, element, new);
         for pe in lefts.keys().chain(rights.keys().filter(|pe| !lefts.contains_key(pe))) {
@@ -185,7 +188,7 @@ impl<'a> Comparison<'a> {
                 (false, false) => self.visit(element, first_left, first_right),
                 (true, true) => {
                     if left.iter().map(|i| &old[*i]).ne(right.iter().map(|i| &new[*i])) {
-                        self.out.taken.insert(&self.path);
+                        self.out.changed_or_added.insert(&self.path);
                     }
                 }
                 (true, false) => {
@@ -194,7 +197,7 @@ impl<'a> Comparison<'a> {
                 }
                 (false, true) => {
                     self.visit(element, first_left, None);
-                    self.out.taken.insert(&self.path);
+                    self.out.changed_or_added.insert(&self.path);
                 }
             }
             self.path.pop();
@@ -226,12 +229,12 @@ pub(super) fn merge(
     };
     let leaf = || new.or(old).cloned();
     match type_ref.resolve(types, Some(sample)) {
-        Atom::List { relation, element } if !matches!(relation, Relation::Atomic) => {
+        ResolvedType::List { relation, element } if !matches!(relation, ListMergeStrategy::Atomic) => {
             let (l, r) =
                 (old.and_then(Value::as_list).unwrap_or_default(), new.and_then(Value::as_list).unwrap_or_default());
             if l.is_empty() && r.is_empty() { leaf() } else { merge_lists(types, relation, element, l, r) }
         }
-        Atom::Map { atomic: false, fields, values } => {
+        ResolvedType::Map { atomic: false, fields, values } => {
             let empty = Map::default();
             let (l, r) = (old.and_then(Value::as_map).unwrap_or(&empty), new.and_then(Value::as_map).unwrap_or(&empty));
             if l.is_empty() && r.is_empty() {
@@ -255,13 +258,13 @@ pub(super) fn merge(
 
 fn merge_lists(
     types: &TypeTable,
-    relation: Relation<'_>,
+    relation: ListMergeStrategy<'_>,
     element: TypeRef<'_>,
     old: &[Value],
     new: &[Value],
 ) -> Option<Value> {
     let index = |items: &[Value]| -> Vec<Element> {
-        items.iter().filter_map(|v| item_element(types, relation, element, v).ok()).collect()
+        items.iter().filter_map(|v| path_element_for_item(types, relation, element, v).ok()).collect()
     };
     let (lefts, rights) = (index(old), index(new));
     let left_places = item_positions(types, relation, element, old);
@@ -319,12 +322,12 @@ fn merge_lists(
 /// Returns `value` without the paths in `gone`, or None if nothing remains.
 pub(super) fn remove(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
     match type_ref.resolve(types, Some(value)) {
-        Atom::Scalar(_) => Some(value.clone()),
-        Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => None,
-        Atom::List { relation, element } => {
+        ResolvedType::Scalar(_) => Some(value.clone()),
+        ResolvedType::List { relation: ListMergeStrategy::Atomic, .. } | ResolvedType::Map { atomic: true, .. } => None,
+        ResolvedType::List { relation, element } => {
             let mut out = Vec::new();
             for child in value.items() {
-                let Ok(pe) = item_element(types, relation, element, child) else {
+                let Ok(pe) = path_element_for_item(types, relation, element, child) else {
                     out.push(child.clone());
                     continue;
                 };
@@ -336,7 +339,7 @@ pub(super) fn remove(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, go
             }
             (!out.is_empty()).then_some(Value::List(out))
         }
-        Atom::Map { fields, values, .. } => {
+        ResolvedType::Map { fields, values, .. } => {
             let mut out = Map::default();
             for (key, child) in value.as_map()? {
                 match gone.get(&Element::Field(key.clone())) {
@@ -373,10 +376,10 @@ pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &
         let mut node = node.clone();
         if !node.below.0.is_empty() {
             let (below, named) = match (pe, atom) {
-                (Element::Field(name), Atom::Map { fields, values, .. }) => {
+                (Element::Field(name), ResolvedType::Map { fields, values, .. }) => {
                     (entry_type(fields, values, name).unwrap_or(TypeRef::Deduced), fields.contains(name))
                 }
-                (Element::Key(_), Atom::List { element, .. }) => (element, false),
+                (Element::Key(_), ResolvedType::List { element, .. }) => (element, false),
                 _ => (TypeRef::Deduced, false),
             };
             node.member |= named;
@@ -418,7 +421,7 @@ fn validate(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut 
     let mut report = |text: String| errors.add(path, text);
     let go = crate::patch::format_go_value;
     match type_ref.resolve(types, Some(value)) {
-        Atom::Scalar(scalar) => {
+        ResolvedType::Scalar(scalar) => {
             let number = matches!(value, Value::Int(_) | Value::Float(_));
             match scalar {
                 Scalar::Number if !number => {
@@ -439,26 +442,26 @@ fn validate(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut 
                 _ => {}
             }
         }
-        Atom::List { relation, element } => {
+        ResolvedType::List { relation, element } => {
             let Some(items) = value.as_list() else { return report(format!("expected list, got &{{{}}}", go(value))) };
             let mut seen: BTreeSet<Element> = BTreeSet::new();
             for (i, child) in items.iter().enumerate() {
                 let pe = match relation {
-                    Relation::Atomic => Element::Index(i as i64),
-                    _ => match item_element(types, relation, element, child) {
+                    ListMergeStrategy::Atomic => Element::Index(i as i64),
+                    _ => match path_element_for_item(types, relation, element, child) {
                         Ok(pe) => pe,
                         Err(why) => return errors.add(path, format!("element {i}: {why}")),
                     },
                 };
                 path.push(pe.describe());
-                if !matches!(relation, Relation::Atomic) && !seen.insert(pe) {
+                if !matches!(relation, ListMergeStrategy::Atomic) && !seen.insert(pe) {
                     errors.add(&path[..path.len() - 1], format!("duplicate entries for key {}", path[path.len() - 1]));
                 }
                 validate(types, element, child, path, errors);
                 path.pop();
             }
         }
-        Atom::Map { fields, values, .. } => {
+        ResolvedType::Map { fields, values, .. } => {
             let Some(map) = value.as_map() else { return report(format!("expected map, got &{{{}}}", go(value))) };
             for (key, child) in map {
                 path.push(format!(".{key}"));

@@ -12,7 +12,7 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
         Value::Map(map) => map,
         _ => Default::default(),
     };
-    remove_nulled(&mut doc, &patch);
+    remove_keys_set_to_null(&mut doc, &patch);
     for (key, change) in patch {
         match change {
             Value::Null => {}
@@ -30,7 +30,7 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
 }
 
 /// Removes the keys that the patch sets to null in one pass. Removing them one by one would take quadratic time.
-pub(super) fn remove_nulled(doc: &mut Map, patch: &Map) {
+pub(super) fn remove_keys_set_to_null(doc: &mut Map, patch: &Map) {
     if patch.values().any(Value::is_null) {
         doc.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
     }

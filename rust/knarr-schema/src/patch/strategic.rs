@@ -10,7 +10,7 @@ use knarr_value::{Field, Map, Shape, Str, Type, TypeId, TypeTable, Value, json};
 
 use super::PatchError;
 use super::go_format::{format_go_list, format_go_map, format_go_value, go_type_name};
-use super::merge::remove_nulled;
+use super::merge::remove_keys_set_to_null;
 
 const DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -143,7 +143,7 @@ fn merge_map(schema: SchemaCursor<'_>, mut original: Map, mut patch: Map) -> Pat
     }
     retain_keys(&mut original, &mut patch)?;
     set_element_order(schema, &mut original, &mut patch)?;
-    remove_nulled(&mut original, &patch);
+    remove_keys_set_to_null(&mut original, &patch);
     let mut removed = BTreeSet::new();
     for (key, change) in patch {
         let (key, deletes) = match key.strip_prefix(DELETE_FROM) {

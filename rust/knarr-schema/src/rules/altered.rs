@@ -7,12 +7,12 @@ use crate::prepare::Step;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct Altered {
+pub struct TransformedValueRule {
     steps: Vec<Step>,
     then: Vec<Node>,
 }
 
-impl Altered {
+impl TransformedValueRule {
     pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]

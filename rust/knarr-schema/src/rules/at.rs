@@ -7,7 +7,7 @@ use knarr_value::{Str, Value};
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct At {
+pub struct AtPathRule {
     steps: Vec<Step>,
     then: Vec<Node>,
 }
@@ -69,7 +69,7 @@ fn split_path(path: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-impl At {
+impl AtPathRule {
     pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]

@@ -5,9 +5,9 @@ use super::{Node, Scope};
 use crate::error::FieldError;
 
 #[derive(Debug)]
-pub struct EachNew(pub Vec<Node>);
+pub struct NewItemsRule(pub Vec<Node>);
 
-impl EachNew {
+impl NewItemsRule {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let known = scope.old.and_then(|old| old.as_list()).unwrap_or(&[]);
         // Compare items by their JSON, which is canonical after decoding.

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct Fail {
+pub struct FailRule {
     reason: Reason,
     detail: MessageTemplate,
     /// The child field that the error is reported on.
@@ -27,7 +27,7 @@ enum ValueDisplay {
     Constant(Value),
 }
 
-impl Fail {
+impl FailRule {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase", deny_unknown_fields)]

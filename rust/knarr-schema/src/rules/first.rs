@@ -4,9 +4,9 @@ use super::{Node, Scope};
 use crate::error::FieldError;
 
 #[derive(Debug)]
-pub struct First(pub Vec<Node>);
+pub struct FirstErrorRule(pub Vec<Node>);
 
-impl First {
+impl FirstErrorRule {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let before = errors.len();
         for node in &self.0 {

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 #[derive(Debug)]
-pub enum Meta {
+pub enum MetadataRule {
     Create {
         name: Format,
         namespaced: bool,
@@ -37,7 +37,7 @@ pub enum Finalizers {
     Any,
 }
 
-impl Meta {
+impl MetadataRule {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -56,25 +56,25 @@ impl Meta {
         }
         let doc: Doc = serde_json::from_value(plain).map_err(|e| CompileError::new(at, e.to_string()))?;
         Ok(match doc.step.as_str() {
-            "create" => Meta::Create {
+            "create" => MetadataRule::Create {
                 name: formats::by_name(&doc.name)
                     .ok_or_else(|| CompileError::new(at, format!("no format is called {:?}", doc.name)))?,
                 namespaced: doc.namespaced,
                 finalizers: doc.finalizers,
             },
-            "update" => Meta::Update(doc.finalizers),
-            "template" => Meta::Template,
+            "update" => MetadataRule::Update(doc.finalizers),
+            "template" => MetadataRule::Template,
             other => return Err(CompileError::new(at, format!("meta has no step {other:?}"))),
         })
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         match self {
-            Meta::Create { name, namespaced, finalizers } => {
+            MetadataRule::Create { name, namespaced, finalizers } => {
                 validate_create(*name, *namespaced, scope, errors);
                 check_finalizers(*finalizers, scope, errors);
             }
-            Meta::Update(finalizers) => {
+            MetadataRule::Update(finalizers) => {
                 validate_update(scope, errors);
                 if *finalizers == Finalizers::Standard {
                     validate_standard_finalizers(
@@ -84,7 +84,7 @@ impl Meta {
                     );
                 }
             }
-            Meta::Template => {
+            MetadataRule::Template => {
                 selector::validate_labels(scope.get("labels"), &scope.path.field("labels"), errors);
                 validate_annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
             }

@@ -23,11 +23,11 @@ impl Ratchet {
         let current: BTreeSet<String> = found.iter().map(ToString::to_string).collect();
         let mut moved: BTreeMap<String, usize> = BTreeMap::new();
         for error in stored.iter().filter(|error| !current.contains(&error.to_string())) {
-            *moved.entry(without_positions(error)).or_default() += 1;
+            *moved.entry(error_text_without_indexes(error)).or_default() += 1;
         }
         let stored: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
         for error in found.into_iter().filter(|error| !stored.contains(&error.to_string())) {
-            match moved.get_mut(&without_positions(&error)) {
+            match moved.get_mut(&error_text_without_indexes(&error)) {
                 Some(count) if *count > 0 => *count -= 1,
                 _ => errors.push(error),
             }
@@ -35,7 +35,7 @@ impl Ratchet {
     }
 }
 
-fn without_positions(error: &FieldError) -> String {
+fn error_text_without_indexes(error: &FieldError) -> String {
     let parts = error.path.split(['[', ']']).filter(|part| !part.bytes().all(|byte| byte.is_ascii_digit()));
     parts.collect::<String>() + &error.message()
 }

@@ -6,13 +6,13 @@ use crate::error::{CompileError, FieldError};
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct When {
+pub struct ConditionalRule {
     condition: Condition,
     then: Vec<Node>,
     otherwise: Vec<Node>,
 }
 
-impl When {
+impl ConditionalRule {
     pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]

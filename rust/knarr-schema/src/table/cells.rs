@@ -40,7 +40,7 @@ pub fn age_cell(row: &Row<'_>) -> Value {
 }
 
 /// The time since the timestamp at the column's path.
-pub fn since_cell(row: &Row<'_>) -> Value {
+pub fn time_since_cell(row: &Row<'_>) -> Value {
     time_since(column_value(row), row.now).into()
 }
 

@@ -30,7 +30,7 @@ pub type Cell = fn(&Row<'_>) -> Value;
 /// The cell functions that every kind can use.
 pub const CELLS: &[(&str, Cell)] = &[
     ("age", cells::age_cell),
-    ("since", cells::since_cell),
+    ("since", cells::time_since_cell),
     ("integer", cells::integer_cell),
     ("boolean", cells::boolean_cell),
     ("count", cells::count_cell),

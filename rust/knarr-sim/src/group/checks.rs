@@ -12,8 +12,8 @@ impl World {
     pub(super) fn check_member(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let Some(process) = &mut host.process else { return Ok(()) };
-        let reported = process.change_log.since(process.looked_at);
-        process.looked_at += reported.len();
+        let reported = process.change_log.since(process.checked_revisions);
+        process.checked_revisions += reported.len();
         let (group, machine) = (process.replica.group(), process.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
         let (leads, term) = (group.is_leader(), group.term());

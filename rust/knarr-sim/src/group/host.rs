@@ -55,9 +55,9 @@ pub(super) struct StepOutput {
     pub outgoing: Vec<OutgoingMessage>,
     pub answers: Vec<(u64, Result<CommandOutcome, StoreError>)>,
     /// Transfers whose snapshots were processed.
-    pub looked_at: Vec<u64>,
+    pub processed_transfers: Vec<u64>,
     /// Whether the process started a snapshot.
-    pub begun: bool,
+    pub started_snapshot: bool,
 }
 
 /// Records what a member reports to its watchers.
@@ -91,9 +91,9 @@ pub(super) struct Process {
     pub busy_until: u64,
     pub change_log: Arc<ChangeLog>,
     /// The number of revisions in `change_log` that have been checked.
-    pub looked_at: usize,
+    pub checked_revisions: usize,
     /// The snapshot that the simulated maintenance thread has to write.
-    pub begun: Option<(Snapshot, SnapshotPin)>,
+    pub pending_snapshot: Option<(Snapshot, SnapshotPin)>,
 }
 
 pub(super) struct Host {
@@ -172,8 +172,8 @@ impl Host {
             woken: false,
             busy_until: 0,
             change_log,
-            looked_at: 0,
-            begun: None,
+            checked_revisions: 0,
+            pending_snapshot: None,
         });
         Ok(())
     }
@@ -196,7 +196,7 @@ impl Host {
                 Input::Snapshot(message, received, transfer) => {
                     let taken = process.replica.receive_snapshot(message, received);
                     taken.map_err(|error| Exit::Broken(format!("a snapshot's message came as {error}")))?;
-                    step_output.looked_at.push(transfer);
+                    step_output.processed_transfers.push(transfer);
                 }
                 Input::Level(member) => process.replica.record_level(member, LEVEL),
                 Input::Disconnected(member) => process.replica.report_disconnect(member),
@@ -231,8 +231,8 @@ impl Host {
             process.replica.end_snapshot(&snapshot, pin, bytes).map_err(exit_for_fatal_error)?;
         }
         if let Some(begun) = process.replica.begin_snapshot(false) {
-            process.begun = Some(begun);
-            step_output.begun = true;
+            process.pending_snapshot = Some(begun);
+            step_output.started_snapshot = true;
         }
         Ok(step_output)
     }
@@ -240,7 +240,7 @@ impl Host {
     /// Writes the snapshot, as the maintenance thread would.
     pub fn write_snapshot(&mut self) -> Result<(), Exit> {
         let Some(process) = &mut self.process else { return Ok(()) };
-        let Some((snapshot, pin)) = process.begun.take() else { return Ok(()) };
+        let Some((snapshot, pin)) = process.pending_snapshot.take() else { return Ok(()) };
         let bytes = match knarr_replica::write_snapshot(&self.disk, process.replica.machine(), &snapshot, &pin) {
             Err(error) if error.kind == DiskErrorKind::Full => {
                 snapshot::discard_unfinished(&self.disk).map_err(|error| exit_for_disk_error(&error))?;

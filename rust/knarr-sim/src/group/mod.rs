@@ -483,7 +483,7 @@ impl World {
         let (spent, incarnation) = (host.disk.take_spent_ms(), host.incarnation);
         let Some(process) = &mut host.process else { return Ok(()) }; // it was removed and switched off
         process.busy_until = self.now + spent;
-        if step_output.begun {
+        if step_output.started_snapshot {
             self.schedule_within(300, Event::WriteSnapshot(id, incarnation));
         }
         for post in step_output.outgoing {
@@ -508,7 +508,7 @@ impl World {
             self.transfers.insert(number, transfer);
             self.schedule_within(20, Event::Piece(number));
         }
-        for transfer in step_output.looked_at {
+        for transfer in step_output.processed_transfers {
             self.report.snapshots += 1;
             self.finish_transfer(transfer, true);
         }

@@ -209,12 +209,12 @@ impl LabelSelector {
 
     /// Builds a selector from a label map, such as a ReplicationController's. Non-string values count as "".
     pub fn from_labels(labels: &Map) -> Self {
-        Self::from_equals(labels.iter().map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default())))
+        Self::from_equality_pairs(labels.iter().map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default())))
     }
 
     /// A selector with only equalities (`spec.selector` of a Service or a ReplicationController), not validated, as in
     /// Kubernetes.
-    pub fn from_equals<K: Into<Str>, V: Into<Str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
+    pub fn from_equality_pairs<K: Into<Str>, V: Into<Str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let one = |(k, v): (K, V)| Requirement { key: k.into(), operator: Operator::Equals, values: vec![v.into()] };
         Self::from_requirements(pairs.into_iter().map(one).collect())
     }

@@ -133,7 +133,7 @@ impl<'t> Tokens<'t> {
         self.close_blocks(mark.column + 1);
         let (c, next) = (self.cursor.peek(), self.cursor.peek_at(1));
         if c == END || (c == '%' && mark.column == 0) || self.cursor.at_document_marker() {
-            return self.scan_between_documents(c);
+            return self.scan_document_boundary(c);
         }
         // Read `::1` in `[::1]` and `?b` in `{a: ?b}` as text, like YAML 1.2. go-yaml rejects both.
         let is_text = self.before_node && !is_flow_indicator(next);
@@ -177,7 +177,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    fn scan_between_documents(&mut self, c: char) -> Result<(), Error> {
+    fn scan_document_boundary(&mut self, c: char) -> Result<(), Error> {
         let mut mark = self.cursor.mark;
         self.close_blocks(0);
         self.drop_candidate()?;

@@ -168,13 +168,13 @@ impl<'t> Parser<'t> {
             Some(None) => return Err(mark.error(format!("anchor '{name}' value contains itself"))),
             Some(Some(anchored)) => (anchored.node.clone(), anchored.bytes, anchored.height),
         };
-        self.charge_copy(bytes, mark)?;
+        self.charge_expansion_budget(bytes, mark)?;
         self.bytes += bytes;
         self.check_depth(depth + height)?;
         Ok(Node { line: mark.line, ..node })
     }
 
-    fn charge_copy(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
+    fn charge_expansion_budget(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
         let left = self.copies_left.checked_sub(bytes);
         self.copies_left = left.ok_or_else(|| mark.error("document contains excessive aliasing"))?;
         Ok(())
@@ -203,7 +203,7 @@ impl<'t> Parser<'t> {
             (None, "!") => CORE_TAG_PREFIX,
             (None, _) => return Err(mark.error("found undefined tag handle")),
         };
-        self.charge_copy(prefix.len(), mark)?;
+        self.charge_expansion_budget(prefix.len(), mark)?;
         Ok(format!("{prefix}{suffix}"))
     }
 

@@ -74,7 +74,7 @@ impl View {
     }
 
     /// Takes the keys that have changed since the last call, sorted and without duplicates.
-    pub fn take(&mut self, subscription: SubscriptionId) -> Vec<String> {
+    pub fn take_changed_keys(&mut self, subscription: SubscriptionId) -> Vec<String> {
         match self.subscriptions.get_mut(subscription.0) {
             Some(found) => std::mem::take(&mut found.pending).into_iter().collect(),
             None => Vec::new(),

@@ -49,7 +49,7 @@ struct Queue {
 }
 
 impl WakeQueue {
-    /// Wakes up to `WAKE_BATCH` watchers immediately, and queues larger sets for [`Self::pace`].
+    /// Wakes up to `WAKE_BATCH` watchers immediately, and queues larger sets for [`Self::wake_in_batches`].
     pub fn add(&self, pending: impl ExactSizeIterator<Item = PendingWake>) {
         if pending.len() > WAKE_BATCH {
             let mut queue = self.0.lock();
@@ -65,7 +65,7 @@ impl WakeQueue {
     }
 
     /// Wakes one batch per poll, until dropped. Only one such future may run at a time.
-    pub async fn pace(&self) {
+    pub async fn wake_in_batches(&self) {
         let _rest = PacerGuard(self);
         poll_fn(|cx| self.wake_batch(cx)).await
     }
@@ -131,7 +131,7 @@ mod tests {
 
         let waker = Waker::from(Arc::clone(&polls));
         let mut cx = Context::from_waker(&waker);
-        let mut pace = Box::pin(wakes.pace());
+        let mut pace = Box::pin(wakes.wake_in_batches());
         assert!(pace.as_mut().poll(&mut cx).is_pending());
         wakes.add(woken.pending(WAKE_BATCH * 2 + 1));
         wakes.add(woken.pending(WAKE_BATCH));
@@ -146,6 +146,6 @@ mod tests {
         assert_eq!(woken.take(), WAKE_BATCH * 2, "nobody is forgotten");
         wakes.add(woken.pending(WAKE_BATCH * 2));
         assert_eq!(woken.take(), WAKE_BATCH * 2);
-        assert!(pin!(wakes.pace()).poll(&mut cx).is_pending(), "another may begin");
+        assert!(pin!(wakes.wake_in_batches()).poll(&mut cx).is_pending(), "another may begin");
     }
 }

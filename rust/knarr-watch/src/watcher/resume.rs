@@ -35,7 +35,8 @@ impl Watcher {
             let (start, end, floor) = (state.ring.position_after(from), state.ring.end_position(), state.ring.floor());
             let candidates = start.map(|start| self.candidates(&mut state, start));
             let class = state.classes.get_mut(self.class);
-            let (selection, narrow, shared) = (class.selection.clone(), class.is_narrow(), class.is_shared());
+            let (selection, narrow, shared) =
+                (class.selection.clone(), class.selects_by_name_or_field(), class.is_shared());
             if let Some((start, candidates)) = start.zip(candidates) {
                 let joined = class.end_position();
                 class.advance(self.position, joined);
@@ -98,7 +99,8 @@ impl Watcher {
 
     fn match_candidates(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<Entry>, Kind)> {
         let prefix = self.resource.prefix.len();
-        let effect = |entry: &Entry| DecodedChange::new(entry).transition(Key::parse(&entry.key[prefix..]), selection);
+        let effect =
+            |entry: &Entry| DecodedChange::new(entry).event_kind_for(Key::parse(&entry.key[prefix..]), selection);
         let event = |(position, entry, known): Candidate| {
             let kind = known.or_else(|| effect(&entry))?;
             Some((position, entry, kind))
@@ -118,13 +120,13 @@ impl Watcher {
                 store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
                     let entry = Entry::new(change, 0);
                     let kind =
-                        DecodedChange::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
+                        DecodedChange::new(&entry).event_kind_for(Key::parse(&entry.key[prefix.len()..]), selection)?;
                     Some((Arc::new(entry), kind))
                 });
             Ok(Replay { from, to: newest, events: events.collect() })
         };
         let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
-            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.now_seconds(), read),
+            Some(to) => self.resource.replays.get(selection.cache_key(), (from, to), self.shared.now_seconds(), read),
             None => read().map(Arc::new),
         };
         let replay = match replay {

@@ -3,7 +3,7 @@
 use super::{Evaluator, LIST_COST, to_bool};
 use crate::compiler::plan::{Loop, LoopKind, Op};
 use crate::library::lists;
-use crate::runtime::val::{EvalError, OwnedMap, Result, Val, eval_error, no_overload};
+use crate::runtime::val::{EvalError, OwnedMap, Result, Val, eval_error, no_overload_error};
 
 impl<'a> Evaluator<'a, '_> {
     pub(super) fn run_loop(&mut self, part: &'a Loop) -> Result<Val<'a>> {
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a, '_> {
                     Val::Map(entries) => {
                         entries.iter().try_for_each(|(key, value)| lists::insert_new_key(&mut result.map, key, value?))
                     }
-                    _ => no_overload(),
+                    _ => no_overload_error(),
                 })
             }
         };

@@ -16,8 +16,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::items;
 use super::jwt::{Jwt, Key};
+use super::list_at;
 use crate::conn::outbound;
 use crate::proxy::locate::Address;
 
@@ -36,7 +36,7 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 const REDIRECTS_MAX: usize = 10;
 
 /// Where a provider publishes its keys.
-pub struct Source {
+pub struct KeySource {
     issuer: String,
     discovery: String,
     tls: Arc<ClientConfig>,
@@ -51,8 +51,8 @@ struct FetchState {
     error: String,
 }
 
-struct Shared {
-    source: Source,
+struct KeyFetcher {
+    source: KeySource,
     requested: Notify,
     /// The number of fetches that have begun.
     started: AtomicU64,
@@ -60,7 +60,7 @@ struct Shared {
 }
 
 pub struct KeySet {
-    shared: Arc<Shared>,
+    shared: Arc<KeyFetcher>,
     waiting: Semaphore,
     task: AbortHandle,
 }
@@ -72,9 +72,9 @@ impl Drop for KeySet {
 }
 
 impl KeySet {
-    pub fn start(source: Source, runtime: &Handle) -> Self {
+    pub fn start(source: KeySource, runtime: &Handle) -> Self {
         let fetched = watch::Sender::new(FetchState::default());
-        let shared = Arc::new(Shared { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
+        let shared = Arc::new(KeyFetcher { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
         let task = runtime.spawn(shared.clone().refresh_loop()).abort_handle();
         Self { shared, waiting: Semaphore::new(WAITING_MAX), task }
     }
@@ -123,7 +123,7 @@ impl KeySet {
     }
 }
 
-impl Shared {
+impl KeyFetcher {
     async fn refresh_loop(self: Arc<Self>) {
         loop {
             self.started.fetch_add(1, Ordering::SeqCst);
@@ -146,7 +146,7 @@ impl Shared {
     }
 }
 
-impl Source {
+impl KeySource {
     /// `discovery` is the URL of the discovery document, or empty for the issuer's well-known URL.
     pub fn new(issuer: &str, discovery: &str, tls: Arc<ClientConfig>) -> Self {
         let discovery = match discovery {
@@ -167,7 +167,7 @@ impl Source {
         if set.get("keys").and_then(Value::as_list).is_none() {
             return Err(format!("GET {url:?}: not a set of keys"));
         }
-        Ok(items(&set, &["keys"]).iter().filter_map(Key::parse).collect())
+        Ok(list_at(&set, &["keys"]).iter().filter_map(Key::parse).collect())
     }
 
     async fn fetch_document(&self, url: &str) -> Result<Value, String> {

@@ -8,15 +8,15 @@ use knarr_cel::schema::{DYNAMIC, Decl, ListType, Property};
 use knarr_cel::{Expression, Type, Val, Variable};
 use knarr_value::{Map, Value, value};
 
-use super::items;
 use super::jwt::claim_strings;
+use super::list_at;
 
 /// Kubernetes' CEL cost limit for one evaluation.
 const COST_MAX: u64 = 1_000_000;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const AUTHENTICATED: &str = "system:authenticated";
 
-struct Cel {
+struct CelExpression {
     source: String,
     expression: Expression,
 }
@@ -25,19 +25,19 @@ struct Cel {
 enum AttributeSource {
     Nothing,
     Claim { name: String, prefix: String },
-    Computed(Cel),
+    Computed(CelExpression),
 }
 
-pub struct Mapping {
+pub struct ClaimMapping {
     username: AttributeSource,
     groups: AttributeSource,
     uid: AttributeSource,
-    extra: Vec<(String, Cel)>,
+    extra: Vec<(String, CelExpression)>,
     /// Claims, and the values that they must have.
     required: Vec<(String, String)>,
     /// Conditions and their messages.
-    claim_rules: Vec<(Cel, String)>,
-    user_rules: Vec<(Cel, String)>,
+    claim_rules: Vec<(CelExpression, String)>,
+    user_rules: Vec<(CelExpression, String)>,
 }
 
 fn claims_variable() -> Variable {
@@ -49,11 +49,11 @@ fn user_variable() -> Variable {
     let texts = Arc::new(Decl::list(text.clone(), None, ListType::Atomic));
     let extra = Arc::new(Decl::map(texts.clone(), None));
     let fields = [("username", text.clone()), ("uid", text), ("groups", texts), ("extra", extra)];
-    let decl = Decl::object(fields.map(|(name, decl)| Property { name, decl, always: true }));
+    let decl = Decl::object(fields.map(|(name, decl)| Property { name, decl, always_present: true }));
     Variable { name: "user", decl: Arc::new(decl), optional: false }
 }
 
-impl Cel {
+impl CelExpression {
     fn compile(source: &str, variable: Variable, field: &str) -> Result<Self, String> {
         let expression = Expression::compile(source, &[variable]).map_err(|error| format!("{field}: {error}"))?;
         Ok(Self { source: source.to_owned(), expression })
@@ -62,7 +62,7 @@ impl Cel {
     /// Compiles the rules in `entry[list]`, skipping those without an expression.
     fn compile_rules(entry: &Value, list: &str, variable: fn() -> Variable) -> Result<Vec<(Self, String)>, String> {
         let mut rules = Vec::new();
-        for (index, rule) in items(entry, &[list]).iter().enumerate() {
+        for (index, rule) in list_at(entry, &[list]).iter().enumerate() {
             let (source, field) = (rule.str_at(&["expression"]), format!("{list}[{index}].expression"));
             if source.is_empty() {
                 continue;
@@ -122,7 +122,7 @@ fn to_cel_input(value: &Value, escaped: bool) -> Value {
     }
 }
 
-fn check_rules(rules: &[(Cel, String)], input: &Value) -> Result<(), String> {
+fn check_rules(rules: &[(CelExpression, String)], input: &Value) -> Result<(), String> {
     for (rule, message) in rules {
         if !rule.evaluate(input, "a boolean", |result| Some(matches!(result, Val::Bool(true))))? {
             return Err(format!("validation expression '{}' failed: {message}", rule.source));
@@ -142,9 +142,11 @@ impl AttributeSource {
         Ok(match (text("claim"), text("expression")) {
             ("", "") => Self::Nothing,
             (name, "") => Self::Claim { name: name.to_owned(), prefix: text("prefix").to_owned() },
-            (_, source) => {
-                Self::Computed(Cel::compile(source, claims_variable(), &format!("claimMappings.{part}.expression"))?)
-            }
+            (_, source) => Self::Computed(CelExpression::compile(
+                source,
+                claims_variable(),
+                &format!("claimMappings.{part}.expression"),
+            )?),
         })
     }
 
@@ -176,16 +178,16 @@ impl AttributeSource {
     }
 }
 
-impl Mapping {
+impl ClaimMapping {
     /// Compiles one `jwt` entry of the configuration. Errors have the form `FIELD: reason`.
     pub fn compile(entry: &Value) -> Result<Self, String> {
         let mut extra = Vec::new();
-        for (index, one) in items(entry, &["claimMappings", "extra"]).iter().enumerate() {
+        for (index, one) in list_at(entry, &["claimMappings", "extra"]).iter().enumerate() {
             let field = format!("claimMappings.extra[{index}].valueExpression");
-            let cel = Cel::compile(one.str_at(&["valueExpression"]), claims_variable(), &field)?;
+            let cel = CelExpression::compile(one.str_at(&["valueExpression"]), claims_variable(), &field)?;
             extra.push((one.str_at(&["key"]).to_owned(), cel));
         }
-        let required = items(entry, &["claimValidationRules"]).iter().filter_map(|rule| {
+        let required = list_at(entry, &["claimValidationRules"]).iter().filter_map(|rule| {
             let claim = Some(rule.str_at(&["claim"])).filter(|claim| !claim.is_empty())?;
             Some((claim.to_owned(), rule.str_at(&["requiredValue"]).to_owned()))
         });
@@ -195,8 +197,8 @@ impl Mapping {
             uid: AttributeSource::compile(entry, "uid")?,
             extra,
             required: required.collect(),
-            claim_rules: Cel::compile_rules(entry, "claimValidationRules", claims_variable)?,
-            user_rules: Cel::compile_rules(entry, "userValidationRules", user_variable)?,
+            claim_rules: CelExpression::compile_rules(entry, "claimValidationRules", claims_variable)?,
+            user_rules: CelExpression::compile_rules(entry, "userValidationRules", user_variable)?,
         })
     }
 

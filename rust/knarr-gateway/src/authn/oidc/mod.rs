@@ -23,8 +23,8 @@ use tokio::runtime::Handle;
 
 use crate::conn::tls;
 use jwt::Jwt;
-use keys::{KeySet, Source};
-use mapping::Mapping;
+use keys::{KeySet, KeySource};
+use mapping::ClaimMapping;
 
 /// How long the user of a token is remembered, as in Kubernetes; never beyond the token's expiry.
 const CACHE_SECONDS: i64 = 10;
@@ -33,7 +33,7 @@ const CACHE_MAX: usize = 4096;
 
 /// A compiled AuthenticationConfiguration. The caller validates everything that needs no CEL compiler.
 pub struct Configuration {
-    issuers: Vec<(Source, Vec<String>, Mapping)>,
+    issuers: Vec<(KeySource, Vec<String>, ClaimMapping)>,
     anonymous: Option<AnonymousAccess>,
 }
 
@@ -43,7 +43,7 @@ enum AnonymousAccess {
     Paths(Vec<String>),
 }
 
-fn items<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
+fn list_at<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
     value.path(path).and_then(Value::as_list).unwrap_or_default()
 }
 
@@ -52,16 +52,17 @@ impl Configuration {
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let file = json::from_slice(text).map_err(|error| error.to_string())?;
         let mut issuers = Vec::new();
-        for (index, entry) in items(&file, &["jwt"]).iter().enumerate() {
+        for (index, entry) in list_at(&file, &["jwt"]).iter().enumerate() {
             let text = |field: &str| entry.str_at(&["issuer", field]);
             let tls = tls::config_with_ca(text("certificateAuthority").as_bytes())
                 .map_err(|error| format!("jwt[{index}].issuer.certificateAuthority: {error}"))?;
-            let audiences = items(entry, &["issuer", "audiences"]).iter().filter_map(Value::as_str).map(str::to_owned);
-            let mapping = Mapping::compile(entry).map_err(|why| format!("jwt[{index}].{why}"))?;
-            issuers.push((Source::new(text("url"), text("discoveryURL"), tls), audiences.collect(), mapping));
+            let audiences =
+                list_at(entry, &["issuer", "audiences"]).iter().filter_map(Value::as_str).map(str::to_owned);
+            let mapping = ClaimMapping::compile(entry).map_err(|why| format!("jwt[{index}].{why}"))?;
+            issuers.push((KeySource::new(text("url"), text("discoveryURL"), tls), audiences.collect(), mapping));
         }
         let anonymous = file.get("anonymous").map(|given| {
-            match (given.get("enabled").and_then(Value::as_bool), items(given, &["conditions"])) {
+            match (given.get("enabled").and_then(Value::as_bool), list_at(given, &["conditions"])) {
                 (Some(true), []) => AnonymousAccess::Everywhere,
                 (Some(true), all) => {
                     AnonymousAccess::Paths(all.iter().map(|one| one.str_at(&["path"]).to_owned()).collect())
@@ -76,7 +77,7 @@ impl Configuration {
 struct Provider {
     keys: KeySet,
     audiences: Vec<String>,
-    mapping: Mapping,
+    mapping: ClaimMapping,
     /// The second in which a rejection was last logged. This limits the log rate, since anybody can send tokens.
     logged: AtomicI64,
 }
@@ -93,14 +94,14 @@ struct Settings {
 }
 
 /// Authenticates OIDC tokens. It accepts none until it is configured.
-pub struct Login {
+pub struct OidcAuthenticator {
     /// The API server's own audiences.
     audiences: Vec<String>,
     clock: Arc<dyn Clock>,
     settings: ArcSwap<Settings>,
 }
 
-impl Login {
+impl OidcAuthenticator {
     pub fn new(audiences: Vec<String>, clock: Arc<dyn Clock>) -> Self {
         Self { audiences, clock, settings: ArcSwap::default() }
     }
