@@ -10,15 +10,20 @@ from knarr.client.protocol import Client
 
 from .config import AgentConfig
 from .credentials import Credentials
+from .server.handlers import Handlers
 
 
 @dataclass(frozen=True)
 class Companion:
+    """The argument of each task in `run(companions=...)`. Its fields are part of the public interface."""
+
     client: Client
     config: AgentConfig
     node: Callable[[], Mapping[str, Any]]
-    sync_images: Callable[[], Awaitable[None]]  # keeps the images from `knarr image load` on this node
+    handlers: Handlers
+    tell_loaded: Callable[[Mapping[str, str]], Awaitable[None]]  # see `NodeStatus.report_loaded_images`
     credentials: Credentials
+    sync_images: Callable[[], Awaitable[None]]  # keeps the images from `knarr image load` on this node
 
 
 CompanionTask = Callable[[Companion], Awaitable[None]]

@@ -230,6 +230,9 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     closing(tasks.close)  # The tasks must end before the parts that they use.
     closing((api := NodeApi(config, handlers, Access(client, name))).close)
     credentials = Credentials(api, shared.tokens, table.workers)
+    companion = Companion(
+        client, config, lambda: node.node, handlers, node.report_loaded_images, credentials, sync_images
+    )
     # List consistently: pods missing from the first list are removed, so a stale list would kill pods.
     sink, selector = VersionSink(pods.on_change), f"spec.nodeName={name}"
     pod_watch = Informer(watch_client, PODS, sink, field_selector=selector, consistent=True, paced=True)
@@ -258,7 +261,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         log_files=LogFiles(config, runtime, logs, facts, table.all_workers),
         handlers=handlers,
         api=api,
-        companion=Companion(client, config, lambda: node.node, sync_images, credentials),
+        companion=companion,
         pod_watch=pod_watch,
         service_watch=Informer(watch_client, SERVICES, services, changed_fields=LINKED_FIELDS, paced=True),
         watch_node=partial(node.watch, watch_client, (csi.on_update, volume_report.on_update, pod_cidrs.on_update)),

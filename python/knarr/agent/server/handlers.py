@@ -117,7 +117,7 @@ class Handlers:
         self.configz, self.cgroups = configz or {}, cgroups
         self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
         self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
-        self._export_image = export_image
+        self.export = export_image
 
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
@@ -181,8 +181,8 @@ class Handlers:
                 return StreamResponse(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
             case ["volumes", name, "remove"] if method == "POST":
                 return await self._remove_volume(name)
-            case ["images", digest] if self._export_image is not None:
-                return StreamResponse("application/x-tar", await self._export_image(digest))
+            case ["images", digest] if self.export is not None:
+                return StreamResponse("application/x-tar", await self.export(digest))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
                 view = self._find_pod(namespace, pod, rest[0] if len(rest) == 2 else "")
                 return await self._exec_or_attach(verb, view, rest[-1], query)
@@ -259,8 +259,10 @@ class Handlers:
             return found[0]
         found = [c for c in view.containers.values() if c.name == name and c.state is not ContainerState.CREATED]
         if not found:
-            reason = ((_container_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
-            reason = str(reason or "ContainerCreating")
+            state = _container_status(view.pod, name).get("state") or {}
+            if "terminated" in state:
+                raise ValueError(f"{where} is terminated")
+            reason = str((state.get("waiting") or {}).get("reason") or "ContainerCreating")
             raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
         return max(found, key=lambda c: (c.attempt, c.created_at))
 
