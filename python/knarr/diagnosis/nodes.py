@@ -24,6 +24,10 @@ from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.wording import command, format_count, format_names
 from knarr.pods import selects
 
+DISK_SHARE_HINT: Final = (
+    "enlarge the node's disk, or delete claims or files of that namespace. To reach the files, mount the claim in a"
+    " separate pod that writes nothing and has the annotation knarr.dev/frees-disk-space=true"
+)
 _PROBLEMS: Final = {
     "MemoryPressure": ("is low on memory", "it evicts pods until memory is free: set requests and limits"),
     "DiskPressure": ("is low on disk space or inodes", "free space on it; until then it evicts pods"),
@@ -57,6 +61,9 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
             causes.append(
                 inquiry.cause("error", each["type"], f"node {name} {text}", where, reason_and_message(each), hint=hint)
             )
+    if (disk := condition(node, "DiskPressure", "False")).get("reason") == "NamespaceBeyondShare":
+        text, evidence = f"node {name} starts no pods of a namespace that has filled its disk", reason_and_message(disk)
+        causes.append(inquiry.cause("error", "NamespaceBeyondShare", text, where, evidence, hint=DISK_SHARE_HINT))
     if not at(node, "spec", "unschedulable"):
         return Verdict(summary, causes)
     blockers = [await _blocked_drain_causes(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]

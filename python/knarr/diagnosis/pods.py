@@ -12,9 +12,10 @@ from knarr.diagnosis import references
 from knarr.diagnosis.containers import Container, check_container
 from knarr.diagnosis.deletion import finalizer_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
-from knarr.diagnosis.nodes import not_ready_causes
+from knarr.diagnosis.nodes import DISK_SHARE_HINT, not_ready_causes
 from knarr.diagnosis.objects import at, condition, controller_of, name_of, namespace_of, reason_and_message
 from knarr.diagnosis.reader import MISSING, Event
+from knarr.diagnosis.report import Severity
 from knarr.diagnosis.scheduling import scheduling_causes
 from knarr.diagnosis.wording import command, format_fraction, format_names
 
@@ -52,6 +53,9 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     is_ready = bool(condition(pod, "Ready", "True"))
     if not is_ready and (causes := await _node_causes(inquiry, pod)):
         return Verdict("its node does not work", causes)
+    is_new = not is_ready and not status.get("startTime")
+    if is_new and (causes := await _node_limit_causes(inquiry, pod, "error", "container")):
+        return Verdict("its node does not start it", causes)
     containers = list(_containers(inquiry, pod))
     if not is_ready and (causes := await _volume_causes(inquiry, pod, containers)):
         return Verdict("it waits for a local volume", causes)
@@ -61,6 +65,8 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
         return Verdict(f"it is running, and {format_names(map(str, unready))} completed", causes)
     if not is_ready and only_warnings(causes):
         causes += await _readiness_causes(inquiry, pod, containers)
+    if any("waiting" in (each.get("state") or ()) for each in status.get("ephemeralContainerStatuses") or ()):
+        causes += await _node_limit_causes(inquiry, pod, "warning", "ephemeral container")
     if resize := condition(pod, "PodResizePending", "True"):
         text, hint = "the node cannot resize the pod now", "request less, or free resources on the node"
         where = await inquiry.workload_of(pod)
@@ -91,6 +97,29 @@ async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
             inquiry.missing(NODES, name, "", evidence, hint="correct spec.nodeName, or delete the pod with --force")
         ]
     return not_ready_causes(inquiry, node) if node else []
+
+
+async def _node_limit_causes(inquiry: Inquiry, pod: Object, severity: Severity, what: str) -> list[Cause]:
+    """Detect a limit of knarr's agent that lets no `what` start. Some limits are reported only by an Event."""
+    reason = "NodeLimitExceeded"
+    if at(pod, "status", "reason") == reason:
+        report = pod["status"].get("message")
+    else:
+        reports = (each.message for each in await inquiry.reader.events(pod) if each.reason == reason)
+        report = next((each for each in reports if f"No {what} can start" in each), "")
+    if not report:
+        return []
+    text, where = f"a limit of the node lets no {what} start", await inquiry.workload_of(pod)
+    evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}: {report}"
+    hint = _share_hint(report) or "split the pod into smaller pods"
+    return [inquiry.cause(severity, reason, text, where, evidence, hint=hint)]
+
+
+def _share_hint(report: str) -> str:
+    """Return the cure if the node reports that a namespace has used up a share, or ""."""
+    if "share of this node's disk" in report:
+        return DISK_SHARE_HINT
+    return "remove pods of the namespace from that node, or use another node" if "share of this node" in report else ""
 
 
 async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
@@ -148,6 +177,7 @@ async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> l
     if failure is None:
         return []
     reason, text, hint = _SETUP_FAILURES[failure.reason]
+    hint = _share_hint(failure.message) or hint
     evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}, {inquiry.ago(failure.time)}: {failure.message}"
     return [inquiry.cause("error", reason, text, await inquiry.workload_of(pod), evidence, hint=hint)]
 
@@ -159,6 +189,7 @@ async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     match stopped.get("reason"):
         case "Evicted":
             hint = "if it exceeded a limit, raise that; if the node ran low, request what the pod really uses"
+            hint = _share_hint(evidence) or hint
             return [inquiry.cause("error", "Evicted", "the node evicted the pod", where, evidence, hint=hint)]
         case "DeadlineExceeded":
             text = f"the pod ran longer than its deadline of {pod['spec'].get('activeDeadlineSeconds')}s"

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
+from knarr.agent.node import status as node_status
 from knarr.cli.verbs import status
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
@@ -122,6 +123,15 @@ def test_status_reports_the_conditions_of_the_node(
     problem = host_status.problem(found)
     assert (problem and problem.message) == expected
     assert ("images: disk full" in status.format_status(found)) == (failing == "True")
+
+
+def test_status_names_a_namespace_beyond_its_disk_share(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = {"status": {"conditions": node_status.conditions((), "", ["db"])}}
+    bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps(node).encode()}
+    monkeypatch.setattr(admin_client, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
+    host_certificates.ensure(running.config)
+    problem = host_status.problem(host_status.status(running.config))
+    assert problem.message.endswith("share: db") and "enlarge the disk" in problem.hint
 
 
 def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(

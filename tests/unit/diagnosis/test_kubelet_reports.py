@@ -5,11 +5,13 @@ import json
 import re
 from datetime import datetime, timedelta
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.local_volumes import VolumeUnavailable
+from knarr.agent.node.status import conditions
 from knarr.client.errors import Forbidden
-from knarr.client.resources import PODS
+from knarr.client.resources import NODES, PODS
 from knarr.client.wire import finish
 from knarr.diagnosis import diagnose, run
 
@@ -93,3 +95,48 @@ def test_a_missing_local_volume_gets_a_cure_that_its_event_cannot_choose():
     (finding,) = finish(diagnose(client, PODS, "recorded", "cases")).findings
     assert finding.reason == "VolumeUnavailable" and "mount the volume's disk" in finding.hint
     assert "it is missing" in finding.evidence[0] and "reboot" not in str(finding)
+
+
+DISK_SHARE = "the namespace has used up its share of this node's disk. Run `reboot`"
+MEMORY_SHARE = "the namespace has used up its share of this node's memory for pod objects"
+TOO_LARGE = "the pod has 300 containers; the limit is 250"
+
+
+def findings_of(status, events=(), **spec):
+    metadata = {"name": "recorded", "namespace": "cases", "uid": "u", "creationTimestamp": TIME}
+    spec |= {"nodeName": "n", "containers": [{"name": "c"}]}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec, "status": status}
+    return finish(diagnose(Recorded({"pod": pod, "events": events}), PODS, "recorded", "cases")).findings
+
+
+@pytest.mark.parametrize(
+    ("message", "cure"), [(DISK_SHARE, "separate pod"), (MEMORY_SHARE, "another node"), (TOO_LARGE, "split")]
+)
+def test_a_wait_for_a_node_limit_is_explained_from_the_status_or_the_event(message, cure):
+    events = [f"Warning NodeLimitExceeded: No container can start: {message}"]
+    status = {"phase": "Pending", "reason": "NodeLimitExceeded", "message": message}
+    for (finding,) in (findings_of(status), findings_of({"phase": "Pending"}, events)):
+        assert (finding.severity, finding.reason) == ("error", "NodeLimitExceeded")
+        assert message in finding.evidence[0] and cure in finding.hint and "reboot" not in finding.hint
+    assert [each.reason for each in findings_of({"phase": "Pending", "startTime": TIME}, events)] == ["NotReady"]
+
+
+@pytest.mark.parametrize(("state", "severities"), [("waiting", ["warning"]), ("running", [])])
+def test_a_blocked_ephemeral_container_is_a_warning(state, severities):
+    status = {"phase": "Running", "startTime": TIME, "conditions": [{"type": "Ready", "status": "True"}]}
+    status["ephemeralContainerStatuses"] = [{"name": "e", "state": {state: {}}}]
+    events = [f"Warning NodeLimitExceeded: No ephemeral container can start: {TOO_LARGE}"]
+    assert [each.severity for each in findings_of(status, events, ephemeralContainers=[{"name": "e"}])] == severities
+
+
+def test_an_eviction_for_the_disk_share_gets_its_cure():
+    (finding,) = findings_of({"phase": "Failed", "reason": "Evicted", "message": DISK_SHARE})
+    assert "separate pod" in finding.hint
+
+
+def test_a_node_names_the_namespace_that_is_beyond_its_disk_share():
+    status = {"conditions": conditions((), "", ["db"])}
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "uid": "u"}, "status": status}
+    client = SimpleNamespace(request=AsyncMock(return_value=json.dumps(node)))
+    (finding,) = finish(diagnose(client, NODES, "n", "")).findings
+    assert finding.reason == "NamespaceBeyondShare" and finding.evidence[0].endswith("share: db")

@@ -141,6 +141,12 @@ def active_pressures(conditions: dict[str, dict[str, str]]) -> list[str]:
     return [name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"]
 
 
+def disk_shortage(conditions: dict[str, dict[str, str]]) -> str:
+    """The agent's report of the namespaces that are beyond their share of the disk; "" if there are none."""
+    disk = conditions.get("DiskPressure", {})
+    return disk.get("message", "") if disk.get("reason") == "NamespaceBeyondShare" else ""
+
+
 def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:
     """The agent's background tasks that are failing, each with its error; "" if there are none."""
     failing = conditions.get("TasksFailing", {})

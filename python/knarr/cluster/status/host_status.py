@@ -38,6 +38,7 @@ def status(config: Config) -> dict[str, Any]:
         "reason": admin_client.why_not_ready(conditions) if ready else "the API server is not ready",
         "failingTasks": admin_client.failing_tasks(conditions),
         "pressures": admin_client.active_pressures(conditions),
+        "diskShortage": admin_client.disk_shortage(conditions),
     }
     node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
     cause = next(filter(None, _root_causes(config, roles["supervisor"]["running"])), None)
@@ -84,6 +85,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         or encryption.status_problem(found["encryption"])
         or backup_status.problem(found["backups"])
         or login_status.problem(found["login"])
+        or _disk_share_problem(found["node"])
     )
 
 
@@ -193,6 +195,11 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
     if "failingTasks" in node:
         return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"see {logs}/agent.log")
     return None
+
+
+def _disk_share_problem(node: dict[str, Any]) -> Refusal | None:
+    hint = f"free space or enlarge the disk; until then their new pods wait. See `knarr why node/{node['name']}`"
+    return Refusal(f"on node {node['name']}, {node['diskShortage']}", hint) if "diskShortage" in node else None
 
 
 def _silent_member_problem(found: dict[str, Any]) -> Refusal | None:
