@@ -3,6 +3,7 @@ reports to be small and full."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 from unittest.mock import AsyncMock, Mock
 
@@ -180,7 +181,7 @@ async def test_only_the_namespace_that_filled_the_disk_waits_until_there_is_room
     assert await disk.check(16) == [] and await disk.new_pod("db", "early") == "Running"
     assert await disk.check(8) == await disk.check(8) == [] and not disk.has_pressure
     assert await disk.new_pod("other") == "Running"
-    assert "To free space, delete claims or files" in await disk.new_pod("db")
+    assert "delete claims or files" in await disk.new_pod("db")
     await disk.node.api.until(lambda: disk.node.condition("DiskPressure")[1].endswith("share: db"))
     await disk.check(30)
     await disk.node.api.until(lambda: disk.state("db") == "Running")
@@ -207,12 +208,70 @@ async def test_ephemeral_data_beyond_the_share_is_freed(disk, namespace, priorit
     assert await disk.check(8) == victims
 
 
+@pytest.mark.parametrize("urgency", ["reserve used up", "fast writer", "other eviction"])
+async def test_a_slow_writer_has_its_grace_period_until_stopping_is_urgent(disk, urgency):
+    graces, agent = [], disk.node.agent
+
+    async def ignore_sigterm(_container_id, seconds):
+        graces.append(seconds)
+        await asyncio.Event().wait()
+
+    await start(disk.node, "db", 0)
+    disk.mount_volume("db/p1")
+    disk.write("db", 1500)
+    await disk.check(14)
+    disk.write("db", 80)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(agent.runtime, "stop_container", ignore_sigterm)
+        assert await disk.check(12) == await disk.check(11) == ["db"]
+        await until(lambda: graces)
+        assert min(graces) > 2
+        if urgency == "other eviction":
+            list(agent.workers.values())[1].evict("memory.available", "")
+        elif urgency == "fast writer":
+            disk.free_percent = 10
+            await agent.disk_monitor.check(disk.now + 1)
+        else:
+            await disk.check(5)
+        await until(lambda: graces[-1] == 2)
+
+
+async def test_a_writer_may_use_the_allowance_of_its_idle_neighbours_only_once(disk):
+    directories = [await start(disk.node, "db", 0, request="100Ki") for _ in range(4)]
+    disk.write("db", 1500)
+    await disk.check(14)
+    (directories[0] / "file").write_bytes(os.urandom(28 * KIB))
+    assert await disk.check(13) == []
+    disk.node.api.delete("pods", "p1", namespace="db")
+    await until(lambda: len(disk.node.agent.workers) == 4)
+    (directories[1] / "file").write_bytes(os.urandom(28 * KIB))
+    assert await disk.check(12) == ["db"]
+
+
+async def test_the_tenant_is_warned_and_told_how_much_to_free(disk):
+    await start(disk.node, "db", 0)
+    disk.node.agent.recorder.pod = record = Mock()
+    disk.write("db", 1500)
+    assert await disk.check(8) == await disk.check(8) == []
+    [(pod, _, _, warning)] = (call.args for call in record.call_args_list if call.args[2] == "NamespaceBeyondShare")
+    assert pod["metadata"]["namespace"] == "db"
+    for text in (warning, await disk.new_pod("db")):
+        assert "uses 2 of 4 MiB. Free at least 1 MiB" in text and "separate pod" in text
+
+
+async def test_an_idle_pod_keeps_its_data_while_a_larger_hog_uses_the_reserve(disk):
+    await start(disk.node, "idle", 600)
+    disk.write("db", 2600)
+    assert await disk.check(14) == await disk.check(8) == []
+
+
 async def test_the_writable_layer_of_an_evicted_pod_is_removed(disk):
     await start(disk.node, "a", 1000)
     await disk.check(8)
     await disk.node.api.until(lambda: "low on resource" in disk.state("a", "p1"))
     await disk.check(8)
     assert [container.image for container in await disk.node.agent.runtime.containers()] == ["modest"]
+    assert (await disk.node.agent.handlers.handle("GET", "/containerLogs/a/p1/c", {})).body.endswith(b"is terminated")
 
 
 async def test_a_new_agent_evicts_no_idle_pod_and_starts_no_waiting_pod(disk):
@@ -255,7 +314,7 @@ async def test_inodes_have_a_share(disk):
         (directory / str(number)).touch()
     disk.free_inodes = 30
     assert await disk.check(50) == [] and not disk.has_pressure
-    assert "share" in await disk.new_pod("db")
+    assert "of 1,000 inodes. Free at least 20 inodes" in await disk.new_pod("db")
 
 
 @pytest.mark.parametrize("free_percent", [50, 8, 1])

@@ -14,7 +14,7 @@ from ..pods.worker import PodWorker
 from ..runtime import Runtime
 from . import pressure
 from .disk_accounting import DiskAccounting
-from .disk_shares import BEYOND_SHARE, DiskShares
+from .disk_shares import GRACE_FRACTION, DiskShares
 from .pressure import NamespaceUsage, Observation
 
 POLL_SECONDS = 1.0
@@ -45,30 +45,52 @@ class DiskMonitor:
             await self.remove_garbage()
             short = await self._short_signals()
         shares.update_signals(short, now)
+        urgent = [signal for signal, disk in short.items() if self._is_reserve_running_out(signal, disk, now)]
+        self._end_grace_periods(urgent)  # Do not wait for the scan, which can be slow.
         for worker in self.workers() if short else ():
             if worker.namespace in before or (worker.pod.get("status") or {}).get("reason") == "Evicted":
                 await worker.remove_dead()  # A writable layer lasts until its container is removed.
         if any(shares.shortages[signal].is_scan_due(disk, now) for signal, disk in short.items()):
             stats = {each.id: each for each in await self.runtime.stats()}
-            for signal, usage in (await self.disk.usage_by_signal(short, self.workers(), stats)).items():
-                self._enforce(signal, short[signal], usage, now)
+            usages = await self.disk.usage_by_signal(short, self.workers(), stats)
+            for signal, disk in short.items():
+                shares.shortages[signal].record_scan(usages[signal], disk, self._threshold(signal, disk), now)
+            for signal, disk in short.items():
+                self._evict_victims(signal, disk, usages[signal], now)
+            self._end_grace_periods(urgent)
         shares.is_measured = True
         if shares.namespaces != before:
             self.namespaces_changed()
         for name in set(shares.namespaces).difference(before):
             text = f"The disk is nearly full, and the namespace {name} has used up its share"
             self.recorder.node("Warning", pressure.BEYOND_SHARE_REASON, text)
+            text = f"Pods that keep writing will be evicted: {shares.explain(name)}"
+            for worker in self.workers():
+                if worker.namespace == name and worker.is_running():
+                    self.recorder.pod(worker.pod, "Warning", pressure.BEYOND_SHARE_REASON, text)
+
+    def _threshold(self, signal: str, disk: Observation) -> int:
+        return pressure.threshold_value(self.thresholds[signal], disk.capacity)
+
+    def _is_reserve_running_out(self, signal: str, disk: Observation, now: float) -> bool:
+        soon = self.shares.shortages[signal].forecast_available(disk, now)
+        return soon < self._threshold(signal, disk) * GRACE_FRACTION or not self.shares.is_within_reserve(signal, disk)
+
+    def _end_grace_periods(self, signals: Sequence[str]) -> None:
+        for worker in self.workers() if signals else ():
+            if any(worker.uid in self.shares.shortages[signal].evicted for signal in signals):
+                worker.end_grace_period()
 
     async def _short_signals(self) -> dict[str, Observation]:
         seen = await self.disk.measure_signals()
         return {signal: seen[signal] for signal in pressure.signals_below_threshold(self.thresholds, seen)}
 
-    def _enforce(self, signal: str, disk: Observation, usage: NamespaceUsage, now: float) -> None:
+    def _evict_victims(self, signal: str, disk: Observation, usage: NamespaceUsage, now: float) -> None:
         shortage = self.shares.shortages[signal]
-        shortage.record_scan(usage, disk, now)
         victims = shortage.select_victims(usage, disk.capacity, not self.shares.is_within_reserve(signal, disk))
-        text = f"The node was low on resource: {pressure.resource(signal)}. {BEYOND_SHARE.capitalize()}. "
+        shortage.evicted |= victims
+        text = f"The node was low on resource: {pressure.resource(signal)}, and "
         for worker in self.workers():
             if worker.uid in victims and not worker.ended:
                 self.shares.record_eviction(worker.pod, now)
-                worker.evict(signal, text, disruption=True, even_if_critical=True)
+                worker.evict_gracefully(signal, text + self.shares.explain(worker.namespace), disruption=True)

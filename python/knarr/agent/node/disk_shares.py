@@ -10,7 +10,6 @@ there is no such namespace, the node has DiskPressure from the threshold on.
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,10 +19,16 @@ from .pressure import HOG_FRACTION, NEGLIGIBLE_FRACTION, SYSTEM_NAMESPACE, Names
 
 CLEANUP_ANNOTATION = "knarr.dev/frees-disk-space"
 BEYOND_SHARE = "the namespace has used up its share of this node's disk"
+CURE = (
+    "delete claims or files, or have the disk enlarged. To reach the files, mount the claim in a separate pod that"
+    f" writes nothing and has the annotation {CLEANUP_ANNOTATION}=true"
+)
 FLOOR_FRACTION = 0.2
 """The floor, as a fraction of a default threshold. A threshold that the admin has set is its own floor."""
+GRACE_FRACTION, FORECAST_SECONDS = 0.4, 10.0
+"""Grace periods end when the free amount is about to fall below this fraction of the threshold within this time."""
 GROWTH_FRACTION = 0.01
-"""The pods of a namespace beyond its share may still add this fraction of the disk, in equal parts."""
+"""The pods of a namespace beyond its share may still add this fraction of the disk in total."""
 RESCAN_FRACTION, RESCAN_SECONDS = 0.0025, 1800.0
 """Files are scanned again when the free amount has changed by this fraction of the disk, or after this time."""
 STATS_LAG_SECONDS = 20.0
@@ -46,13 +51,19 @@ def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
 class Shortage:
     """The state of one file system whose space or inodes are below their threshold. Times are monotonic seconds."""
 
-    explained_at: float  # when it began, or a scan last found a namespace beyond its share
+    explained_at: float  # when the shortage began, or a scan last found a namespace beyond its share
     predates_agent: bool
-    namespaces: set[str] = field(default_factory=set)  # those beyond their share
+    namespaces: dict[str, int] = field(default_factory=dict)  # the usage of each namespace beyond its share
+    evicted: set[str] = field(default_factory=set)  # uids of pods
+    capacity: int = 0
+    deficit: int = 0  # how far the free amount was below the threshold at the last scan
     scanned_at: float = -math.inf
     _available: float = math.inf  # at the last scan
     _rescan_at: float = 0.0
     _baselines: dict[str, int] = field(default_factory=dict)  # each pod's usage when its limit began, by uid
+    _growth: dict[str, dict[str, int]] = field(default_factory=dict)  # by namespace and uid; ended pods still count
+    _polled_at: float = -math.inf
+    _polled_available: int = 0
 
     @property
     def is_unexplained(self) -> bool:
@@ -65,24 +76,36 @@ class Shortage:
     def _has_changed(self, disk: Observation) -> bool:
         return abs(disk.available - self._available) >= disk.capacity * RESCAN_FRACTION
 
-    def record_scan(self, usage: NamespaceUsage, disk: Observation, began: float) -> None:
+    def forecast_available(self, disk: Observation, now: float) -> float:
+        """Record a poll, and estimate the free amount in FORECAST_SECONDS from the decrease since the last poll."""
+        rate = max(self._polled_available - disk.available, 0) / max(now - self._polled_at, 1.0)
+        self._polled_at, self._polled_available = now, disk.available
+        return disk.available - rate * FORECAST_SECONDS
+
+    def record_scan(self, usage: NamespaceUsage, disk: Observation, threshold: int, began: float) -> None:
+        self.capacity, self.deficit = disk.capacity, threshold - disk.available
         self._rescan_at = began + (STATS_LAG_SECONDS if self._has_changed(disk) else RESCAN_SECONDS)
         self.scanned_at, self._available = began, disk.available
-        self.namespaces = namespaces_beyond_share(usage, disk.capacity)
+        self.namespaces = {name: usage.used[name] for name in namespaces_beyond_share(usage, disk.capacity)}
         if self.namespaces:
             self.explained_at = began
         limited = (uid for uid, pod in usage.pods.items() if pod.namespace in self.namespaces)
         self._baselines = {uid: self._baselines.get(uid, usage.pods[uid].used) for uid in limited}
+        self._growth = {name: self._growth.get(name, {}) for name in self.namespaces}
+        for uid, baseline in self._baselines.items():
+            self._growth[usage.pods[uid].namespace][uid] = max(usage.pods[uid].used - baseline, 0)
 
     def select_victims(self, usage: NamespaceUsage, capacity: int, has_pressure: bool) -> set[str]:
         """Return the uids of the pods that keep writing, and of the pod whose eviction frees the most."""
         pods = {uid: usage.pods[uid] for uid in self._baselines}
-        counts = Counter(pod.namespace for pod in pods.values())
-        victims = {
-            uid
-            for uid, pod in pods.items()
-            if pod.used - self._baselines[uid] > capacity * GROWTH_FRACTION / counts[pod.namespace]
-        }
+        allowance, victims = capacity * GROWTH_FRACTION, set[str]()
+        for growth in self._growth.values():
+            if sum(growth.values()) > allowance:
+                running = growth.keys() & pods.keys()
+                victims |= {uid for uid in running if growth[uid] > allowance / len(running)}
+        if pods and not has_pressure:  # While the reserve lasts, only the largest hog loses an idle pod.
+            largest_hog = max(sorted(self.namespaces), key=usage.excess(capacity).__getitem__)
+            pods = {uid: pod for uid, pod in pods.items() if pod.namespace == largest_hog}
         if largest := max(pods, key=lambda uid: pods[uid].ephemeral_excess, default=None):
             fraction = pods[largest].ephemeral_excess / capacity
             if pods[largest].is_critical:
@@ -101,7 +124,7 @@ class DiskShares:
 
     def __init__(self, has_reserve: bool) -> None:
         self._has_reserve = has_reserve
-        self._cleanup_evictions: dict[str, float] = {}  # the time of the last one, by namespace
+        self._cleanup_evictions: dict[str, float] = {}  # when each namespace last lost a cleanup pod
         self.shortages: dict[str, Shortage] = {}  # by signal
         self.is_measured = False
 
@@ -132,6 +155,16 @@ class DiskShares:
         """Whether this is a cleanup pod of a namespace beyond its share. It may run under DiskPressure."""
         return is_cleanup_pod(pod) and pod["metadata"]["namespace"] in self.namespaces
 
+    def explain(self, namespace: str) -> str:
+        """Tell a namespace beyond its share how much it uses, how much it must free, and how."""
+        signals = (signal for signal, each in self.shortages.items() if namespace in each.namespaces)
+        signal = max(signals, key=lambda each: self.shortages[each].deficit)
+        shortage = self.shortages[signal]
+        unit, size = ("inodes", 1) if pressure.resource(signal) == "inodes" else ("MiB", 1 << 20)
+        amounts = shortage.namespaces[namespace], shortage.capacity, shortage.deficit
+        used, capacity, deficit = (math.ceil(amount / size) for amount in amounts)
+        return f"{BEYOND_SHARE}. It uses {used:,} of {capacity:,} {unit}. Free at least {deficit:,} {unit}: {CURE}"
+
     def reason_to_wait(self, pod: Mapping[str, Any]) -> str:
         """Return why a new pod cannot start yet, or ""."""
         namespace, reported = pod["metadata"]["namespace"], str((pod.get("status") or {}).get("message", ""))
@@ -140,8 +173,7 @@ class DiskShares:
         if namespace not in self.namespaces:
             return ""
         if not is_cleanup_pod(pod):
-            cure = f"delete claims or files; a pod with the annotation {CLEANUP_ANNOTATION}=true may start to do so"
-            return f"{BEYOND_SHARE}. To free space, {cure}"
+            return self.explain(namespace)
         if namespace in self._cleanup_evictions:
             return f"{BEYOND_SHARE}, and a pod with {CLEANUP_ANNOTATION} was evicted in the last five minutes"
         return ""

@@ -121,12 +121,23 @@ class PodWorker(PodActions):
         self._rejection = rejection
         self._latch.set()
 
-    def evict(self, signal: str, message: str, disruption: bool = False, even_if_critical: bool = False) -> None:
-        """Terminate the pod at once. `signal` names the resource that it used too much of."""
-        if self._rejection is None and (even_if_critical or not is_critical(self.pod)):
+    def evict(self, signal: str, message: str, disruption: bool = False) -> None:
+        """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
+        if not is_critical(self.pod):
+            self.evict_gracefully(signal, message, disruption)
+            self.end_grace_period()
+
+    def evict_gracefully(self, signal: str, message: str, disruption: bool) -> None:
+        """Terminate the pod with its own grace period, even if it is critical."""
+        if self._rejection is None:
             metrics.EVICTIONS.increment(signal)
             self._warn("Evicted", message)
-            self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
+            self.reject(Rejection("Evicted", message, disruption=disruption))
+
+    def end_grace_period(self) -> None:
+        """Stop waiting for a pod that the node is already terminating."""
+        if self._rejection is not None and self._rejection.grace != EVICTION_GRACE_SECONDS:
+            self.reject(replace(self._rejection, grace=EVICTION_GRACE_SECONDS))
 
     async def shut_down(self, grace_max: int) -> None:
         """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
@@ -312,7 +323,8 @@ class PodWorker(PodActions):
             return math.inf
         no_disk = "" if self.has_started() or self._size.excess else self._shared.check_disk_share(self.pod)
         before, self._beyond_limit = self._beyond_limit, no_disk or self._size.reserve(self._shared.pools)
-        if self._beyond_limit not in ("", before):
+        # Only a new first sentence gets an Event. The rest has figures that keep changing.
+        if self._beyond_limit.partition(". ")[0] not in ("", before.partition(". ")[0]):
             what = "container" if self._is_blocked_by_limit() else "ephemeral container"
             self._warn(limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
