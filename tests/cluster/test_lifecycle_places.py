@@ -107,7 +107,11 @@ def test_a_node_whose_data_was_deleted_can_be_ended(host: HostCluster, images: P
     traces.note()
     if not alive:
         kill(host, *ROLES)
+    records = {name: (host.data_dir / name).read_bytes() for name in ("group.json", "masters.json")}
     shutil.rmtree(host.data_dir, ignore_errors=True)  # mount points stay
+    if alive:  # Running roles may write these files again while the directory is being deleted.
+        for name, content in records.items():
+            (host.data_dir / name).write_bytes(content)
     assert not (host.data_dir / "config.json").exists()
     said = refused(second(host), str(host.data_dir), f"`knarr down --data-dir {host.data_dir}`")
     assert (HAS if alive else LEFT) in said

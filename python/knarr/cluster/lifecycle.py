@@ -399,6 +399,9 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     paths = Paths(Path(directory))
     for folder in (paths.run, paths.logs):
         shutil.rmtree(folder, ignore_errors=True)
+    if not paths.store.exists() and not paths.pki.exists():
+        for record in (paths.group, paths.masters):  # The roles may have written these again during the deletion.
+            record.unlink(missing_ok=True)
     if paths.data_dir.is_dir() and not any(paths.data_dir.iterdir()):
         paths.data_dir.rmdir()
     say(f"removed what was left of the cluster in {directory}")
