@@ -1,12 +1,12 @@
-"""Gives each namespace a share of the kernel's table of tracked connections: 7/8 of what the others leave.
+"""Shares the kernel's table of tracked connections among those who open them.
 
-A connection counts for the local pod that opened it, or else for the local pod that received it. The kernel cannot
-count by namespace cheaply, and a flood can fill the table between two checks. So the kernel limits each namespace's
-rate of new connections, and the agent lowers that rate as the namespace approaches its share:
+Each connection is charged to an `Account`, which may use most of what the others leave. The kernel cannot count by
+account cheaply, and a flood can fill the table between two checks. So the kernel limits each account's rate of new
+connections, and the agent lowers that rate as the account approaches its share:
 
     table in use      new connections a second
     up to a quarter   a quarter of the table; the agent reads only the table's size
-    up to a half      a third of what remains of the share, assuming that the namespace has all entries
+    up to a half      a third of what remains of the share, assuming that the account has all entries
     more              the same, with its entries estimated from a sample
 
 The lowered rates apply only while the set `lease` has elements. These expire unless the agent renews them.
@@ -15,44 +15,76 @@ The lowered rates apply only while the set `lease` has elements. These expire un
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Literal, NamedTuple
 
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
 from knarr.network.attachments import LocalPod
 from knarr.network.elements import DesiredState, Elements
 from knarr.network.linux import conntrack, kernel
-from knarr.network.nft import HINT, LOCK, Nft, Table
+from knarr.network.nft import HINT, LOCK, Nft, NftError, Table
 from knarr.network.reconcile import reconcile
 from knarr.network.watches import Record, pod_warning
 
-SHARE = 7 / 8
+log = logging.getLogger("knarr.network")
+
+SHARE, INBOUND_SHARE = 7 / 8, 15 / 16
+"""The inbound share is larger, so that a single remote client is stopped before its server's other clients."""
 SHARE_MIN = 1 / 64
-"""A namespace gets this part of the table even on a full node."""
+"""A namespace gets this part of the table in each direction, even on a full node."""
+OUTBOUND_RESERVE = 1 / 16
+"""Connections from elsewhere leave this part of the table to the node and its pods."""
+HEAVY_FRACTION = 1 / 128
+"""A remote client gets its own limit once its connections to one address take this part of the table."""
 BUSY_FRACTION, SAMPLED_FRACTION = 1 / 4, 1 / 2
 POLL_SECONDS = 1.0
 FILL_SECONDS_MIN = 3
-"""A namespace needs at least this long to use the rest of its share, so a check may be two seconds late."""
+"""An account needs at least this long to use the rest of its share, so a check may be two seconds late."""
 LEASE_SECONDS = 15
 SAMPLE_ENTRIES = 1024
 """The standard error is at most 1.6% of the entries."""
 ADDRESSES_MAX = 4096
 REASON = "TooManyConnections"
+LEASE = "set lease { type nf_proto; flags timeout; }"
+SHORT_TIMEOUTS = """
+    ct timeout closed { protocol tcp; l3proto ip; policy = { time_wait: 2, close: 2 }; }
+    ct timeout query { protocol udp; l3proto ip; policy = { unreplied: 5, replied: 5 }; }
+    chain to_cluster_port { meta nfproto @lease ct timeout set "closed"; }
+    chain output { type filter hook output priority 20; udp dport 53 meta nfproto @lease ct timeout set "query"; }
+"""
+"""Pods can cause connections that look like a node's own and must not be dropped: forwarded DNS queries, and
+masqueraded connections to the cluster's ports. A busy node forgets these early."""
+
+
+class Account(NamedTuple):
+    """Connections that have a common limit."""
+
+    kind: Literal["outbound", "inbound", "remote"]
+    name: str = ""  # a namespace, or a remote client's address
+    server: str = ""  # the address that the remote client connects to; a node's address stands for many clients
+
+
+UNKNOWN_SENDERS = Account("outbound")
+"""Forged addresses and IPv6 on the bridge. It is charged for all connections without a local pod at either end."""
+HOST = Account("inbound")
+"""Connections from elsewhere to or through the node. It is never charged, so that SSH always has some rate."""
 
 
 @dataclass(frozen=True, slots=True)
 class RateChain:
-    """Drops a namespace's new connections beyond a rate per second."""
+    """Drops an account's new connections beyond a rate per second."""
 
-    namespace: str  # "" for unknown senders on the bridge: forged addresses, and IPv6
+    account: Account
     rate: int
     leased_rate: int
 
     @property
     def name(self) -> str:
-        return f"rate_{self.leased_rate}_of_{self.rate}_in_{self.namespace}"
+        return f"rate_{self.leased_rate}_of_{self.rate}_{'_'.join(self.account)}"
 
     def rules(self) -> list[str]:
         return [f"meta nfproto @lease {_drop_above(self.leased_rate)}", _drop_above(self.rate)]
@@ -63,22 +95,42 @@ def _drop_above(rate: int) -> str:
 
 
 class ConnectionTable(Table):
-    """Sends the first packet of each connection through its namespace's chain. A dropped packet leaves no entry."""
+    """Sends the first packet of each connection through its accounts' chains. A dropped packet leaves no entry."""
 
     family = "inet"
     name = "knarr-connections"
 
+    def __init__(self, nft: Nft, cluster_ports: Sequence[int] = ()) -> None:
+        super().__init__(nft)
+        self._cluster_ports = cluster_ports
+
     def base(self) -> list[str]:
+        timeouts, ports = SHORT_TIMEOUTS, ", ".join(map(str, {0, *self._cluster_ports}))  # nft rejects an empty set
+        try:
+            self.nft.run("\n".join(self.replacement(LEASE + timeouts)), dry_run=True)
+        except NftError as error:
+            log.warning("cannot shorten the timeouts of tracked connections: error=%s", error)
+            timeouts = "chain to_cluster_port {}"
         # The hooks come after NetworkPolicies, so that denied clients cannot use up a pod's rate.
         # `ct state new` would also match the later packets of a UDP flow without replies.
-        return self.replacement("""
-    map pods { type ipv4_addr : verdict; }
-    map bridges { type ifname : verdict; }
-    set lease { type nf_proto; flags timeout; }
-
-    chain admit { ip saddr vmap @pods; iifname vmap @bridges; ip daddr vmap @pods; }
-    chain forward { type filter hook forward priority 20; ct status & confirmed == 0 goto admit; }
-    chain input { type filter hook input priority 20; ct status & confirmed == 0 goto admit; }
+        # From elsewhere to the node only TCP is limited, because a tunnel carries the packets of all namespaces.
+        return self.replacement(f"""
+    map pods {{ type ipv4_addr : verdict; }}
+    map bridges {{ type ifname : verdict; }}
+    map remotes {{ type ipv4_addr . ipv4_addr : verdict; }}
+    map servers {{ type ipv4_addr : verdict; }}
+    map host {{ type nf_proto : verdict; }}
+    {LEASE}
+    {timeouts}
+    chain inbound {{ ip saddr . ip daddr vmap @remotes; ip daddr vmap @servers; meta nfproto vmap @host; }}
+    chain admit_forward {{ ip saddr vmap @pods; iifname vmap @bridges; goto inbound; }}
+    chain admit_input {{
+        ip saddr vmap @pods; iifname vmap @bridges
+        tcp dport {{ {ports} }} goto to_cluster_port
+        iifname != "lo" meta l4proto tcp goto inbound
+    }}
+    chain forward {{ type filter hook forward priority 20; ct status & confirmed == 0 goto admit_forward; }}
+    chain input {{ type filter hook input priority 20; ct status & confirmed == 0 goto admit_input; }}
 """)
 
     def renew_lease(self) -> None:
@@ -87,36 +139,63 @@ class ConnectionTable(Table):
             self._run([f"flush set {lease}", f"add element {lease} {{ ipv4 {timeout}, ipv6 {timeout} }}"])
 
 
-def estimate_usage(sample: Sequence[conntrack.Connection], used: int, namespaces: Mapping[str, str]) -> Counter[str]:
-    """Estimate the entries of each namespace, and under "" all others. namespaces: by pod address.
+class Usage:
+    """The entries of each account, estimated from a sample. namespaces: by pod address.
 
-    Half-open connections from elsewhere do not count. The kernel evicts them from a full table, and otherwise a slow
-    SYN flood would lock out its target's clients.
+    An evictable entry that no local pod has opened counts only against its client. Otherwise a flood to a closed port,
+    or of forged SYNs, would lock out its target's clients.
     """
-    counts = Counter(
-        namespaces.get(each.client) or namespaces.get(each.server, "")
-        for each in sample
-        if each.client in namespaces or not each.is_half_open
-    )
-    return Counter({namespace: count * used // len(sample) for namespace, count in counts.items()})
 
+    def __init__(
+        self, sample: Sequence[conntrack.Connection], used: int, size: int, namespaces: Mapping[str, str]
+    ) -> None:
+        self._size, self._used, self._is_sampled = size, used, bool(sample)
+        self._weight = used / max(len(sample), 1)
+        self._counts, self._evictable = Counter[Account](), Counter[Account]()
+        self._free = float(size - used)
+        for client, server, is_evictable in sample:
+            if client in namespaces:
+                self._counts[Account("outbound", namespaces[client])] += 1
+                continue
+            accounts = [Account("remote", client, server)]
+            if server not in namespaces:
+                accounts.append(UNKNOWN_SENDERS)
+            elif not is_evictable:
+                accounts.append(Account("inbound", namespaces[server]))
+            self._counts.update(accounts)
+            if is_evictable:
+                self._evictable.update(accounts)
+                self._free += self._weight
 
-def allowed_rate(own: int, used: int, size: int) -> int:
-    """The new connections a second for a namespace that has `own` of the table's `used` entries."""
-    share = max(SHARE * (size - used + own), SHARE_MIN * size)
-    rate = int(max(share - own, 0) / FILL_SECONDS_MIN)
-    return (1 << rate.bit_length()) // 2  # Round down to a power of two, so that the chains rarely change.
+    def entries(self, account: Account) -> int:
+        return int(self._counts[account] * self._weight) if self._is_sampled else self._used
+
+    def heavy_accounts(self) -> list[Account]:
+        return [each for each in self._counts if self.entries(each) > HEAVY_FRACTION * self._size]
+
+    def remaining_share(self, account: Account) -> float:
+        own, minimum = self.entries(account), SHARE_MIN * self._size
+        reserve = 0 if account.kind == "outbound" else OUTBOUND_RESERVE * self._size
+        available = self._free - self._evictable[account] * self._weight + own - reserve
+        share = available * (INBOUND_SHARE if account.kind == "inbound" else SHARE)
+        return max(share - own, minimum if own < minimum and account.kind != "remote" else 0)
+
+    def allowed_rate(self, account: Account) -> int:
+        rate = int(self.remaining_share(account) / FILL_SECONDS_MIN)
+        return (1 << rate.bit_length()) // 2  # Round down to a power of two, so that the chains rarely change.
 
 
 class ConnectionShares:
     """Keeps the rates up to date. pods: returns this node's pods that have an address of their own."""
 
-    def __init__(self, nft: Nft, bridge: str, pods: Callable[[], Iterable[LocalPod]], record: Record) -> None:
+    def __init__(
+        self, nft: Nft, bridge: str, pods: Callable[[], Iterable[LocalPod]], record: Record, exempt_ports: Sequence[int]
+    ) -> None:
         self._bridge, self._pods, self._record = bridge, pods, record
-        self._table = ConnectionTable(nft)
+        self._table = ConnectionTable(nft, exempt_ports)
         self._desired = DesiredState()
         self._namespaces: dict[str, str] = {}  # by address; includes deleted pods, whose entries outlive them
-        self._reported: set[str] = set()
+        self._reported: set[Account] = set()
         self.changed = Latch()
 
     async def run(self) -> None:
@@ -135,28 +214,37 @@ class ConnectionShares:
         pods = {each.address: each.pod for each in self._pods()}
         current = {address: pod["metadata"]["namespace"] for address, pod in pods.items()}
         self._namespaces = self._namespaces | current if len(self._namespaces) < ADDRESSES_MAX else current
-        is_busy, usage = used > size * BUSY_FRACTION > 0, None
-        if used > size * SAMPLED_FRACTION > 0:
-            usage = estimate_usage(await asyncio.to_thread(conntrack.sample, SAMPLE_ENTRIES), used, self._namespaces)
-            used = usage.total()
+        is_busy, is_sampled = used > size * BUSY_FRACTION > 0, used > size * SAMPLED_FRACTION > 0
+        sample = await asyncio.to_thread(conntrack.sample, SAMPLE_ENTRIES) if is_sampled else []
+        used, _ = kernel.connection_usage()  # Read it again: sampling takes time, and removes expired entries.
+        usage = Usage(sample, used, size, self._namespaces)
+        # After `jump`, a packet goes on to its server's limit. After `goto`, it does not.
+        limits = [("bridges", f'"{self._bridge}"', "jump", UNKNOWN_SENDERS), ("host", "ipv4", "goto", HOST)]
+        for address, namespace in current.items():
+            limits.append(("pods", address, "goto", Account("outbound", namespace)))
+            limits.append(("servers", address, "goto", Account("inbound", namespace)))
+        limits += [("remotes", f"{a.name} . {a.server}", "jump", a) for a in usage.heavy_accounts() if a.server]
         elements, rate = Elements(), int(size * BUSY_FRACTION)
-        for key, namespace in (*current.items(), (f'"{self._bridge}"', "")) if size else ():
-            own = usage[namespace] if usage is not None and namespace else used
-            chain = RateChain(namespace, rate, allowed_rate(own, used, size) if is_busy else rate)
+        for map_name, key, verdict, account in limits if size else ():
+            chain = RateChain(account, rate, usage.allowed_rate(account) if is_busy else rate)
             elements.chains.add(chain)
-            elements.add("pods" if namespace else "bridges", key, f"goto {chain.name}")
+            elements.add(map_name, key, f"{verdict} {chain.name}")
         self._desired.put((), elements)
         await self._table.follow(self._desired)
         if is_busy:
             await asyncio.to_thread(self._table.renew_lease)
-        self._report(pods.values(), usage or Counter(), size)
+        self._report(pods, usage, size)
 
-    def _report(self, pods: Iterable[Object], usage: Counter[str], size: int) -> None:
-        """Record an Event for one pod of each namespace that has just come close to its share."""
-        free, margin = size - usage.total(), SHARE_MIN * size
-        full = {name for name, own in usage.items() if own > max(SHARE * (free + own) - 2 * margin, margin)}
-        for namespace, pod in {pod["metadata"]["namespace"]: pod for pod in pods}.items():
-            if namespace in full and namespace not in self._reported:
-                held = f"its namespace has about {usage[namespace]} of the {size} that the node can track"
-                self._record(pod_warning(pod, REASON, f"new connections are throttled: {held}"))
+    def _report(self, pods: Mapping[str, Object], usage: Usage, size: int) -> None:
+        """Report each account that has just come close to its share: by an Event for a pod, or else in the log."""
+        margin, by_namespace = SHARE_MIN * size, {pod["metadata"]["namespace"]: pod for pod in pods.values()}
+        full = {a for a in usage.heavy_accounts() if usage.remaining_share(a) < 2 * margin < 2 * usage.entries(a)}
+        for account in full - self._reported:
+            kind, name, server = account
+            which = f"connections from {name} to this pod" if server else f"{kind} connections of its namespace"
+            held = f"they take about {usage.entries(account)} of the {size} entries that the node can track"
+            if pod := pods.get(server) or by_namespace.get(name):
+                self._record(pod_warning(pod, REASON, f"new {which} are throttled: {held}"))
+            elif server:
+                log.warning("a client has too many tracked connections: client=%s server=%s", name, server)
         self._reported = full

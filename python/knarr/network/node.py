@@ -85,7 +85,7 @@ class NodeNetwork:
         )
         self._service_routes = ServiceRoutes(client, record, own_node)
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
-        self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record)
+        self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record, config.cluster_ports)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)

@@ -21,7 +21,7 @@ Address = tuple[str, int]
 Targets = Mapping[Address, Collection[Address]]
 """Endpoints by the address and port that clients use; "" is any address of the node."""
 
-TCP, UDP = 6, 17
+UDP = 17
 GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY = 1, 2  # tuples of a flow
 STATUS, SEEN_REPLY, ASSURED, SOURCE_NAT = 3, 0x2, 0x4, 0x10  # an attribute of a flow, and its bits
@@ -46,7 +46,7 @@ class Connection(NamedTuple):
 
     client: str
     server: str  # after DNAT
-    is_half_open: bool  # TCP without a completed handshake
+    is_evictable: bool  # not "assured": half-open TCP or short-lived UDP, which a full table drops for a new entry
 
 
 def sample(count: int) -> list[Connection]:
@@ -57,8 +57,7 @@ def sample(count: int) -> list[Connection]:
             fields = dict(parse_attributes(entry))
             tuples = [dict(parse_attributes(fields[each])) for each in (ORIGINAL, REPLY)]
             client, server = (socket.inet_ntoa(dict(parse_attributes(t[IP])).get(SOURCE, bytes(4))) for t in tuples)
-            is_tcp = dict(parse_attributes(tuples[0][PROTO]))[NUMBER][0] == TCP
-            found.append(Connection(client, server, is_tcp and not int.from_bytes(fields[STATUS]) & ASSURED))
+            found.append(Connection(client, server, not int.from_bytes(fields[STATUS]) & ASSURED))
     return found
 
 
