@@ -29,7 +29,7 @@ impl std::ops::Add<Duration> for Instant {
 pub struct WallTime(pub i64);
 
 impl WallTime {
-    /// `2026-11-23T20:24:18Z`, the format of `metav1.Time`.
+    /// Formats the time as `2026-11-23T20:24:18Z`, like `metav1.Time`.
     #[must_use]
     pub fn rfc3339(self) -> String {
         let mut text = self.date_and_time();
@@ -37,7 +37,7 @@ impl WallTime {
         text
     }
 
-    /// `2026-11-23T20:24:18.000000Z`, the format of `metav1.MicroTime`, always with six digits.
+    /// Formats the time as `2026-11-23T20:24:18.000000Z`, like `metav1.MicroTime`.
     #[must_use]
     pub fn rfc3339_micros(self) -> String {
         let mut text = self.date_and_time();

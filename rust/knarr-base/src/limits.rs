@@ -32,9 +32,9 @@ pub const TXN_OPS_MAX: usize = 1_024;
 /// Bytes of proposals that wait for the Raft thread: one second of writing at full speed. Beyond this, writers wait.
 pub const PROPOSAL_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of one Raft entry. Proposals are combined into an entry up to this size. Writing 1 MiB takes as long as a few
-/// syncs, so a full entry adds little latency for those that share it.
+/// syncs, so a full entry adds little latency to its proposals.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// Bytes written before one sync: four full entries.
+/// Maximum bytes written to the log per sync: four full entries.
 pub const SYNC_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one log segment. The file is preallocated, so this is also the minimum size of a log.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -132,7 +132,7 @@ pub const SILENT_TICKS_MAX: u64 = 60;
 pub const REQUEST_TIMEOUT_TICKS: u64 = 100;
 /// Ticks after which a follower sends its messages to the leader again, because some may have been lost.
 pub const RETRY_TICKS: u64 = 10;
-/// Entries that a learner may lag behind when it becomes a voter: what is written in a few tens of milliseconds.
+/// A learner is promoted only if it lags by at most this many entries: tens of milliseconds of writes.
 pub const PROMOTION_LAG_MAX: u64 = 512;
 /// Bytes of entries in one message to another member.
 pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 static WATCHES: AtomicUsize = AtomicUsize::new(0);
 static COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
-/// Counts that the branch `name` was taken, if a test is watching.
+/// Counts that the branch `name` was taken, if a [`MarkCounter`] exists.
 pub fn hit(name: &'static str) {
     if WATCHES.load(Ordering::Relaxed) > 0 {
         *COUNTS.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;

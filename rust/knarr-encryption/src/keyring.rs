@@ -9,15 +9,15 @@
 
 use crate::keys::{Error, ID_BYTES, KEY_BYTES, Key, Keys, OVERHEAD_BYTES, key_id};
 
-/// The path of the record. Without that record, Secrets are stored unencrypted.
+/// The path of the keyring record. If it does not exist, Secrets are stored unencrypted.
 pub const KEYRING: &[u8] = b"knarr/encryption/keyring";
 
-/// The content of the record.
+/// The parsed keyring record, which names the current encryption key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keyring<'a> {
     /// The id of the key that Secrets are written with.
     pub current: &'a str,
-    /// The encrypted copies of that key.
+    /// Copies of the current key, each encrypted with another key.
     pub handover: &'a [u8],
 }
 

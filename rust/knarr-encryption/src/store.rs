@@ -152,7 +152,7 @@ impl EncryptedStore {
         self.cipher.keys.write().add(key);
     }
 
-    /// A key that was added or is being handed over.
+    /// Returns the key with this id, from the added keys or from the keyring's handover.
     #[must_use]
     pub fn key(&self, id: &str) -> Option<Key> {
         self.cipher.find_key(id)

@@ -55,7 +55,7 @@ pub fn to_store_error(status: &Status) -> StoreError {
     let text = status.message();
     let says = |part: &str| text.contains(part);
     if says("database space exceeded") {
-        // Do not report `QuotaExceeded`, which promises that deletions still work. Here they write a key too.
+        // Do not report `QuotaExceeded`, which promises that deletions work: in etcd, they write a marker key.
         StoreError::External { message: text.to_owned() }
     } else if says("request is too large") || status.code() == Code::ResourceExhausted {
         StoreError::TooLarge { bytes: 0, bytes_max: 0 } // the caller knows the size

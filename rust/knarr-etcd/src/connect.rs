@@ -26,7 +26,7 @@ pub struct Options {
     pub prefix: String,
     /// Identifies the cluster whose data is under the prefix.
     pub cluster: String,
-    /// The cluster has used this prefix before, so its data must be there.
+    /// Whether to fail if the prefix is empty, because the cluster has stored data there before.
     pub must_exist: bool,
     /// This master's name, which is unique in the cluster.
     pub name: String,

@@ -21,7 +21,7 @@ use crate::preflight::{check_prefix, encode_marker, to_connect_error};
 use crate::store::Worker;
 use crate::txn::OPS_MAX;
 
-/// How many transactions fill a gap at the same time.
+/// The number of concurrent filler transactions that advance etcd's revision.
 const FILL_CONCURRENCY: u64 = 256;
 /// The largest gap between the revisions of etcd and of the source that is filled.
 const GAP_MAX: u64 = 500_000_000;
@@ -91,7 +91,7 @@ fn put(key: &Bytes, value: &Bytes) -> RequestOp {
 
 struct CopyTarget {
     client: std::sync::Arc<FailoverClient>,
-    /// The key that fills gaps.
+    /// The key that is written only to advance etcd's revision.
     filler: Bytes,
     at: Revision,
 }

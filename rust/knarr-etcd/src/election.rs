@@ -78,7 +78,7 @@ impl Shared {
         }
     }
 
-    /// Renews the lease, and leads if nobody else does.
+    /// Renews this master's lease and campaigns whenever there is no leader, until the store closes.
     pub async fn run_elections(self: Arc<Self>) {
         let mut renewed = Instant::now();
         while self.is_open() {

@@ -29,12 +29,12 @@ const INITIAL_HISTORY_REVISIONS: u64 = 10_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a watch is reopened.
 const REOPEN_PAUSE: Duration = Duration::from_millis(50);
-/// Changes usually arrive unrequested, so a progress request is sent only after this delay.
+/// The delay before the first progress request. Most changes arrive sooner without a request.
 const PROGRESS_REQUEST_DELAY: Duration = Duration::from_millis(1);
 const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(25);
 /// A watch that lags for this long is reopened at another member.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout doubles up to this limit, because one message with 1,000 revisions takes long on a slow link.
+/// The limit up to which the stall timeout doubles. A message with 1,000 revisions takes long on a slow link.
 const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 
 type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
@@ -169,7 +169,7 @@ impl Shared {
                 () = self.progress_requested.notified(), if behind.is_none() => continue,
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
-                    // If other calls have failed over, this member does not respond.
+                    // Reopen the watch if it has stalled, or if other calls have switched to another member.
                     if since.elapsed() > *stall_timeout || self.client.current_member().0 != member {
                         *stall_timeout = (*stall_timeout * 2).min(STALL_TIMEOUT_MAX);
                         self.client.fail_over(member);
@@ -205,7 +205,7 @@ impl Shared {
         let applied = self.progress.applied();
         let key = last.as_ref().map_or_else(|| self.layout.cluster_key(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
-        // If nobody responds, there is nothing to compare yet.
+        // Skip the check while etcd is unreachable.
         let Ok(answer) = self.client.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
         let restored = || "etcd was restored from a backup, and has lost newer changes".to_owned();
         if revision_of(answer.header.as_ref()) < applied {

@@ -44,7 +44,7 @@ pub struct ReadLease {
     pub until: Instant,
 }
 
-/// A write of the key `sole`.
+/// The next write to the read lease's key, `sole`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadLeaseStep {
     Create,

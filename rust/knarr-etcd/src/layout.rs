@@ -58,7 +58,7 @@ fn parent(key: &[u8]) -> &[u8] {
 }
 
 impl Layout {
-    /// `prefix` begins with a slash and does not end in one.
+    /// Creates the layout for `prefix`, which must begin with a slash and not end in one.
     pub fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned() }
     }
@@ -99,7 +99,7 @@ impl Layout {
         self.join(folder(space), key)
     }
 
-    /// A range of a space; an empty `to` means to its end.
+    /// Converts a range of a key space to etcd keys. An empty `to` means the end of the space.
     pub fn range(&self, space: KeySpace, from: &[u8], to: &[u8]) -> (Bytes, Bytes) {
         let end = if to.is_empty() { prefix_end(&self.key(space, b"")) } else { self.key(space, to) };
         (self.key(space, from), end)

@@ -15,7 +15,7 @@ const KEYS_MAX: i64 = 5_000;
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
-/// The size and timeout of the next page.
+/// Reads a key range in pages, and adapts their size and timeout to etcd's speed.
 pub struct Pager {
     keys: i64,
     timeout: Duration,

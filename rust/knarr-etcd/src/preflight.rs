@@ -14,7 +14,7 @@ use crate::error::{ConnectError, error_chain, root_cause};
 use crate::layout::Layout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-/// From this version on, a watch reports its progress correctly (etcd #15220, #17507).
+/// The oldest etcd whose watches report their progress correctly (etcd #15220, #17507).
 const VERSION_MIN: (u32, u32, u32) = (3, 5, 13);
 /// Directories by which the data of a Kubernetes cluster is recognized.
 const KUBERNETES_DIRECTORIES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];

@@ -56,7 +56,7 @@ impl<T> RevisionQueue<T> {
         self.waiting.push_back((revision, changes, deletes));
     }
 
-    /// Pops the next revision to apply. If `is_blocked` (another master owns `sole`), waits for a queued deletion.
+    /// Pops the next revision. If `is_blocked` by another's read lease, returns None until its deletion is queued.
     pub fn pop_ready(&mut self, is_blocked: bool) -> Option<(Revision, T)> {
         if is_blocked && self.deletions == 0 {
             return None;

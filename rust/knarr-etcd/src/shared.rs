@@ -115,7 +115,7 @@ impl Shared {
         }
     }
 
-    /// Records a change of a key that is not an object.
+    /// Updates the group's state after a change of the leader, a master, the read lease or the feature level.
     pub fn record_change(&self, key: KeyKind, record: Option<Record>) {
         if self.caught_up.load(Ordering::SeqCst) {
             log_change(&key, record.as_ref());
@@ -145,7 +145,7 @@ impl Shared {
         self.group_changed.notify_one();
     }
 
-    /// Publishes this master's state.
+    /// Publishes this master's `Standing` and the deadline of its read lease.
     pub fn publish_status(&self) {
         let standing = {
             let group = self.group.lock();

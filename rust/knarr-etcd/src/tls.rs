@@ -32,7 +32,7 @@ pub struct TlsFiles {
 pub struct Connector(TlsConnector);
 
 impl Connector {
-    /// Errors: a file is unreadable or malformed, or the key does not match the certificate.
+    /// Loads the PEM files. Errors: a file is unreadable or malformed, or the key does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Self, ConnectError> {
         let verifier = ServerVerifier::with_roots(read_certificates(&files.ca)?).map_err(file_error(&files.ca))?;
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))

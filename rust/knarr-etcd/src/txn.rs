@@ -4,7 +4,7 @@
 //! read from memory once it has reached the response's revision.
 //!
 //! etcd cannot add to a counter. For that, the new value is computed from the state in memory, and the transaction
-//! compares the revisions of everything that was read ([`Plan::optimistic`]). If something has changed meanwhile, it is
+//! compares the revisions of everything that was read ([`TxnPlan::optimistic`]). If any of it has changed, the value is
 //! computed again.
 
 use std::collections::BTreeSet;
@@ -210,7 +210,7 @@ fn to_etcd_compares(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<
             let (ranged, single) = layout.deletion_markers(space, from, to);
             vec![before(layout.range(space, from, to)), before(ranged), before((single, Bytes::new()))]
         }
-        // `Plan::optimistic` compares the counter's revision instead.
+        // `TxnPlan::optimistic` compares the counter's revision instead.
         Compare::CounterFits { .. } => Vec::new(),
     }
 }

@@ -51,7 +51,7 @@ fn is_own_event(metadata: &Metadata<'_>) -> bool {
 }
 
 impl Subscriber for Logger {
-    /// Each call site caches this result, so the events and spans of dependencies never reach the logger.
+    /// Enables only knarr's own events. Call sites cache the result, so dependencies never reach the logger.
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if is_own_event(metadata) { Interest::sometimes() } else { Interest::never() }
     }

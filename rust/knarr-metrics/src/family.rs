@@ -17,7 +17,7 @@ impl<T, const N: usize> Family<T, N> {
         Self { names, create, series: RwLock::new(Vec::new()) }
     }
 
-    /// Calls `record` with the series of these values.
+    /// Calls `record` with the series that has these label values, and creates it if necessary.
     pub fn with(&self, values: [&str; N], record: impl FnOnce(&T)) {
         let find = |all: &[([Box<str>; N], T)], values: [&str; N]| {
             all.iter().position(|(known, _)| known.iter().map(|value| &**value).eq(values))

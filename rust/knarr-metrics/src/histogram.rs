@@ -28,7 +28,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// `bounds`: ascending, without infinity.
+    /// Creates an empty histogram with these upper bucket bounds, which must be ascending and finite.
     #[must_use]
     pub fn new(bounds: &'static [f64]) -> Self {
         Self { bounds, buckets: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(), sum_bits: AtomicU64::new(0) }

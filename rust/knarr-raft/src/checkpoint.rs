@@ -16,7 +16,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Checks the directory before anything in it is created.
+    /// Checks that the directory still has this member's identity and log. Call it before creating any file.
     pub(crate) fn check_files(&self, identity: Option<&Identity>, has_log: bool) -> Result<(), OpenError> {
         let identity = identity.ok_or(OpenError::Missing { what: "the file `member` is" })?;
         if (identity.founders.cluster, identity.id) != (self.cluster, self.member) {

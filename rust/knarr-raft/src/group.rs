@@ -124,9 +124,9 @@ pub struct Group {
     snapshot_at_bytes: u64,
     /// Bytes in the log when it was opened.
     started_bytes: u64,
-    /// See [`Group::set_retention_bytes`].
+    /// Maximum bytes of entries that a leader keeps for a silent member.
     absent_bytes_max: usize,
-    /// See [`Group::lost_entry`].
+    /// An entry that this member once confirmed but no longer has; see [`Group::lost_entry`].
     lost_entry: Option<LogIndex>,
     logged: events::LoggedState,
 }
@@ -325,7 +325,7 @@ impl Group {
     }
 
     /// Asks up to which entry this member must have applied the log before it answers a read that begins now.
-    /// [`Output::reads`] returns the result with `context`. The request may be lost: then repeat it.
+    /// [`GroupOutput::reads`] returns the result with `context`. The request may be lost: then repeat it.
     pub fn request_read_index(&mut self, context: u64) {
         // A leader distinguishes requests only by these bytes, so they must differ between members and incarnations.
         let unique = [self.identity.id.0, self.log.incarnation, context];
@@ -505,7 +505,7 @@ impl Group {
             match &self.newest_snapshot {
                 Some(newest) if newest.index == index => match open_newest(&*self.disk, index) {
                     Ok(file) => net.send_file(to, message::encode(message, Some(newest)), file),
-                    // The thread that writes snapshots has just finished a newer one.
+                    // A newer snapshot has just replaced this file. Report a failure, so that Raft tries again.
                     Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => self.report_snapshot(to, false),
                     Err(error) => return Err(error.into()),
                 },
@@ -541,7 +541,7 @@ impl Group {
             let data = if entry.entry_type == EntryType::EntryNormal {
                 entry.data
             } else {
-                // All members ignore a change that is no longer possible.
+                // Skip a membership change that is no longer valid. Every member makes the same decision.
                 let change = Change::decode(&entry.data).ok();
                 if let Some(change) = change.filter(|change| self.membership.apply(change)) {
                     self.log_change(&change);

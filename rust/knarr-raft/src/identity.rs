@@ -23,7 +23,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The first member of a new group.
+    /// Creates the identity of a new group's first member.
     #[must_use]
     pub fn founder(cluster: u64, name: &str, address: &str) -> Self {
         Self { id: MemberId(1), founders: Membership::with_first_member(cluster, name, address) }

@@ -18,7 +18,7 @@ use crate::error::OpenError;
 use crate::message::NUMBER_MAX;
 use crate::sector::{self, HEADER_BYTES, Sector};
 
-/// The sizes of the log; they are smaller in simulations.
+/// The log's segment size and sync mode. Simulations use smaller segments.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
     /// Bytes of a segment.
@@ -53,15 +53,15 @@ pub(crate) struct Entry {
 const SEGMENT: u8 = 1;
 const HARD_STATE: u8 = 2;
 const ENTRY: u8 = 3;
-/// The log continues after a snapshot from another member; the entries before this record no longer count.
+/// The kind of record that discards all earlier entries, because a received snapshot has replaced them.
 const RESTART: u8 = 4;
-/// The incarnation of this member that wrote the following records.
+/// The kind of record that names the incarnation which wrote the following records.
 const INCARNATION: u8 = 5;
 
 const SPARE: &str = "spare.seg";
-/// The temporary file of the thread that appends, if there is no spare segment.
+/// The temporary name of a segment that the Raft thread creates itself, because there is no spare.
 const NEW: &str = "new.tmp";
-/// The temporary file of the thread that prepares segments; the name differs, because both may run at the same time.
+/// The temporary name of a spare segment while the maintenance thread fills it with zeros.
 const NEW_SPARE: &str = "spare.tmp";
 
 struct Segment {
@@ -83,7 +83,7 @@ pub(crate) struct Log {
     pub hard: StoredHardState,
     /// The number of this incarnation; numbers increase, with gaps.
     pub incarnation: u64,
-    /// The next batch begins with a [`RESTART`].
+    /// Whether the next batch must begin with a record that discards all earlier entries.
     restarts: bool,
     /// Bytes appended since the log was opened.
     pub appended_bytes: u64,
@@ -350,7 +350,7 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
 /// The end of a segment's batches.
 struct SegmentEnd {
     offset: usize,
-    /// Sectors to be wiped.
+    /// The byte range of a torn batch, which must be overwritten with zeros.
     torn: Option<std::ops::Range<usize>>,
 }
 
@@ -363,7 +363,7 @@ struct Recovery {
     incarnation: u64,
     entries: Vec<Entry>,
     last_index_of_segment: u64,
-    /// A batch was torn, so nothing may follow it.
+    /// The file and offset of a torn batch. Any batch after it means that the log is damaged.
     torn: Option<(String, u64)>,
 }
 

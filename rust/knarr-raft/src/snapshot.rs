@@ -22,7 +22,7 @@ const VERSION: u32 = 2;
 /// The old format with only one member: index, term and the voter's id. Still supported.
 const SINGLE_MEMBER_VERSION: u32 = 1;
 const TEMPORARY: &str = "snap.tmp";
-/// Snapshots received from other members: `incoming-<number>.tmp`.
+/// The name prefix of snapshot files that are being received: `incoming-<number>.tmp`.
 const INCOMING: &str = "incoming";
 /// How many bytes are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;
@@ -112,8 +112,8 @@ pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn Fi
     disk.open(&snapshot_file_name(index.0))
 }
 
-/// A snapshot file that arrives in pieces. There may be several, because a new leader and the previous one may both
-/// send theirs.
+/// Writes a snapshot that arrives in pieces to a file. Several may run at once, because an old and a new leader may
+/// both send a snapshot.
 pub struct SnapshotReceiver {
     file: Box<dyn File>,
     name: TemporaryFile,

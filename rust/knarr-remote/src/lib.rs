@@ -5,7 +5,7 @@
 //! retried (`knarr-client`).
 //!
 //! ```text
-//!   list, watch --> inbox.rs (newest change of each object) --> Driver --> Remote --> POST binding, PATCH status, ...
+//!   list, watch --> ChangeInbox --> SchedulerDriver --> RemoteCluster --> POST binding, PATCH status, ...
 //! ```
 
 mod inbox;

@@ -22,7 +22,7 @@ struct PendingProposal<R> {
     sent: bool,
 }
 
-/// The timeouts and totals since the last [`Proposals::take_completions`].
+/// The timeouts and totals since the last [`ProposalTracker::take_completions`].
 pub(crate) struct Completions<R> {
     pub answers: Vec<(R, StoreError)>,
     pub count: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Proposals<R> {
     progressed_at: u64,
     /// The number of log entries proposed so far.
     pub entries: u64,
-    /// The number and size of the commands completed since the last [`Proposals::take_completions`].
+    /// The number and size of the commands completed since the last [`ProposalTracker::take_completions`].
     count: usize,
     bytes: usize,
 }
@@ -91,7 +91,7 @@ impl<R> Proposals<R> {
         open.len() < ENTRY_BYTES_MAX || self.flush(group)
     }
 
-    /// Proposes the current entry. False: there is no leader.
+    /// Proposes the collected commands as one log entry. Returns false if there is no leader.
     pub fn flush(&mut self, group: &mut Group) -> bool {
         let Some(batch) = self.batch.take() else { return true };
         self.entries += 1;
@@ -102,7 +102,7 @@ impl<R> Proposals<R> {
         accepted
     }
 
-    /// Adds a command; [`Proposals::flush`] sends an entry that is not full yet.
+    /// Adds a command; [`ProposalTracker::flush`] sends an entry that is not full yet.
     pub fn submit(&mut self, group: &mut Group, now: u64, command: Vec<u8>, reply: Option<R>) {
         let bytes = Some(command.len());
         self.enqueue(group, now, command, bytes, reply);

@@ -6,7 +6,7 @@
 //! messages, ticks --------/                          \--> messages to the others
 //! ```
 //!
-//! Its driver calls [`Replica::process_ready`] after each batch of inputs, and carries out the returned [`Output`].
+//! Its driver calls [`Replica::process_ready`] after each batch of inputs, and carries out the [`ReplicaOutput`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -239,7 +239,7 @@ impl<R> Replica<R> {
         self.unsynced >= SYNC_BYTES_MAX.max(ENTRY_BYTES_MAX)
     }
 
-    /// A linearizable read: it completes once everything that any member had acknowledged before is applied here.
+    /// Queues a linearizable read, which completes once all writes acknowledged before it are applied here.
     pub fn read(&mut self, reply: R) {
         self.reads.add(self.ticks, Some(reply));
     }
@@ -269,7 +269,7 @@ impl<R> Replica<R> {
         self.schedule_campaign(1 + self.campaign_rank(member) * STAGGER_TICKS);
     }
 
-    /// This member's position among the remaining voters.
+    /// This member's position among the voters other than `lost`, which determines when it starts an election.
     fn campaign_rank(&self, lost: MemberId) -> u64 {
         let me = self.group.identity().id;
         let before = self.membership().members.iter().filter(|member| member.voter && member.id != lost);
@@ -448,7 +448,7 @@ impl<R> Replica<R> {
             || !self.reads.is_empty()
     }
 
-    /// The state of this member.
+    /// Returns this member's term and leader, and whether it leads and serves requests.
     #[must_use]
     pub fn standing(&self) -> Standing {
         let member = self.group.identity().id;

@@ -45,7 +45,7 @@ struct Inner {
     off: bool,
     /// The number of restarts.
     incarnation: u64,
-    /// A reintroduced bug: syncing files does nothing.
+    /// Whether file syncs do nothing. This bug is injected to check that the simulation detects it.
     lying_sync: bool,
     /// Whether the disk is full, so that no file can grow.
     full: bool,

@@ -41,7 +41,7 @@ impl Model {
         revision.0.checked_sub(2).and_then(|index| self.revisions.get(index as usize)).map_or(&[], Vec::as_slice)
     }
 
-    /// One key as of a revision.
+    /// The value of `key` at revision `at`; None if it did not exist.
     #[must_use]
     pub fn value_at(&self, key: &[u8], at: Revision) -> Option<&Bytes> {
         let until = self.revisions.get(..at.0.saturating_sub(1) as usize).unwrap_or(&self.revisions);

@@ -80,7 +80,7 @@ pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
     for incarnation in 0..lives {
         // The last process does not lose power: the store must start and serve.
         if incarnation + 1 < lives {
-            // The failure comes early, so that it hits the start as often as normal work.
+            // Sometimes fail within the first few operations, so that power is also lost during startup.
             let within = if world.rng.chance(0.3) { 12 } else { 150 };
             let after = 1 + world.rng.below(within);
             world.disk.fail_after(after);
@@ -133,7 +133,7 @@ pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, Strin
 }
 
 impl World {
-    /// A new machine, with all parameters from the seed.
+    /// Creates a simulation with an empty disk, and derives all parameters from the seed.
     fn new(seed: u64, bug: Bug) -> Self {
         let root = SeededRng::new(mix(seed));
         let mut rng = root.child("world");

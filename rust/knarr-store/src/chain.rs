@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The head is a shared record. Some seconds after a version has been replaced, it is packed in the background
-//! ([`pack`]): it is stored as the difference to the next newer version. For a Pod whose status changed, that is a
+//! ([`pack_version`]) as the difference to the next newer version. For a Pod whose status changed, that is a
 //! tenth of its size. Reading an old version decodes backwards from the next unpacked one, at most [`DELTA_CHAIN_MAX`]
 //! steps.
 //!
@@ -37,11 +37,11 @@ const RUNS_BYTES_MAX: usize = 96;
 /// zstd's fastest regular level: some 10 us for 2 kB.
 const ZSTD_LEVEL: i32 = 1;
 
-/// The newest version and the earlier ones.
+/// The newest and the earlier versions of one key.
 #[derive(Debug)]
 pub(crate) struct Chain {
     pub head: Version,
-    /// Oldest first; boxed, because most keys have none.
+    /// The superseded versions, oldest first. They are boxed, because most keys have none.
     #[allow(clippy::box_collection)] // 8 bytes instead of 24 for each of a million keys
     pub older: Option<Box<Vec<Version>>>,
 }
@@ -153,7 +153,7 @@ impl Chain {
         self.older.as_ref().map_or(&[], |older| older.as_slice())
     }
 
-    /// Adds a new head.
+    /// Makes `head` the newest version, and moves the previous head to `older`.
     pub fn supersede(&mut self, head: Version) {
         let old = std::mem::replace(&mut self.head, head);
         self.older.get_or_insert_default().push(old);
@@ -229,7 +229,7 @@ impl Chain {
         record.version.is_multiple_of(DELTA_CHAIN_MAX as u64) || next.is_deleted()
     }
 
-    /// The inputs of [`pack`] for the version that was replaced at `revision`: the version and its successor's value.
+    /// Returns the version that was replaced at `revision` and its successor's value, for [`pack_version`].
     /// None if it is packed already.
     pub fn pack_inputs(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
         let index = self.index_at(revision)?.checked_sub(1)?;

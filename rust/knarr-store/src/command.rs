@@ -1,7 +1,7 @@
 //! The format of a Raft entry for the store: a batch of commands from one proposer, each with an id.
 //!
 //! An entry is `version, member, incarnation, floor, (sequence, length, command)*`. The caller's thread encodes each
-//! command ([`encode_command`]), so that the Raft thread only has to concatenate them ([`Batch`]). Raft itself creates
+//! command ([`encode_command`]), so that the Raft thread only concatenates them ([`CommandBatch`]). Raft itself creates
 //! an empty entry at the start of a term; this is an empty batch.
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub enum Command {
     LeaseGrant { lease: u64, seconds: i64 },
     /// Ends a lease: its keys are deleted, with one revision per space.
     LeaseRevoke { lease: u64 },
-    /// From now on the log may contain entries that require this feature level. It never decreases.
+    /// Raises the feature level, so that later entries may use its features. The level never decreases.
     Level { level: u32 },
 }
 
@@ -288,7 +288,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Creates an empty batch. The proposer knows the outcome of all proposals below `floor`.
+    /// Creates an empty batch. `floor` is the lowest sequence number whose outcome the proposer still awaits.
     #[must_use]
     pub fn new(member: MemberId, incarnation: u64, floor: u64) -> Self {
         let mut data = vec![VERSION];

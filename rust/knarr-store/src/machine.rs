@@ -40,7 +40,7 @@ pub type ProposalResult = (ProposalId, Result<CommandOutcome, StoreError>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proposer {
     pub incarnation: u64,
-    /// The proposer knows the outcome of all proposals below this sequence number.
+    /// The lowest sequence number whose outcome the proposer still awaits. Lower numbers are skipped as duplicates.
     pub floor: u64,
     /// The applied sequence numbers from `floor` on.
     pub applied: BTreeSet<u64>,
@@ -234,7 +234,7 @@ impl Machine {
         self.space(space).read().revision
     }
 
-    /// History up to and including this revision is gone.
+    /// Returns the newest revision whose history has been compacted.
     #[must_use]
     pub fn compacted(&self, space: KeySpace) -> Revision {
         self.space(space).read().compacted
@@ -257,7 +257,7 @@ impl Machine {
         self.apply_state.lock().leases.get(&lease).cloned()
     }
 
-    /// One key, at the current or an earlier revision.
+    /// Returns the record of `key` at revision `at`, or its current record if `at` is None.
     pub fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
         let space = self.space(space).read();
         let Some(at) = at else { return Ok(space.head(key).cloned()) };
@@ -265,7 +265,7 @@ impl Machine {
         Ok(space.index.get(key).and_then(|chain| chain.record_at(at)))
     }
 
-    /// A range at one revision; see [`Store::range`](crate::Store::range).
+    /// Reads up to `limit` records of a key range at one revision; see [`Store::range`](crate::Store::range).
     pub fn range(
         &self,
         space: KeySpace,
@@ -286,7 +286,7 @@ impl Machine {
         Ok((page, at))
     }
 
-    /// A walk at one revision; see [`Store::visit`](crate::Store::visit).
+    /// Calls `visit` with each record of a key range at one revision; see [`Store::visit`](crate::Store::visit).
     pub fn visit(
         &self,
         space: KeySpace,

@@ -94,7 +94,7 @@ impl MemoryMember {
         }))
     }
 
-    /// Waits until there is a leader. Errors: those that the test has requested.
+    /// Waits until this member serves, or returns the next error that `fail_next_request` injected.
     fn wait_for_leader(&self) -> BoxFuture<Result<(), StoreError>> {
         self.wait_for(|state| match state.failures.pop_front() {
             Some(error) => Some(Err(error)),

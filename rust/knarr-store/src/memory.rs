@@ -104,7 +104,7 @@ impl Store for MemoryStore {
         Box::pin(ready(found.map(|lease| lease.seconds)))
     }
 
-    /// Without a clock, a lease never ends by itself.
+    /// Returns a lease with its full duration remaining, because this store has no clock.
     fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>> {
         let found = self.machine.lease(lease).ok_or(StoreError::LeaseNotFound { lease });
         Box::pin(ready(found.map(|lease| (lease.clone(), lease.seconds.unsigned_abs()))))

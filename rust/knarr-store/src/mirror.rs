@@ -47,7 +47,7 @@ impl Machine {
         self.notify_sinks(space, revision, &changes);
     }
 
-    /// Makes snapshots of this state unreadable for versions below a feature level.
+    /// Raises the feature level to `level`, so that knarr versions below it reject snapshots of this state.
     pub fn require_level(&self, level: u32) {
         let mut state = self.apply_state.lock();
         state.level = state.level.max(level);

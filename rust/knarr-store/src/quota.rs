@@ -7,7 +7,7 @@ use crate::chain::{KEY_BYTES, RECORD_BYTES};
 use crate::machine::Machine;
 use crate::types::{KeySpace, Op, StoreError, Txn};
 
-/// The minimum limit of history, which is enough for several versions of the largest value.
+/// The lower bound of `history_bytes_max`, which is enough for several versions of the largest value.
 const HISTORY_BYTES_MIN: usize = 16 << 20;
 
 /// The limits of a store that may change while it runs.

@@ -352,7 +352,7 @@ struct VersionFilter {
 }
 
 impl VersionFilter {
-    /// Writes the versions of a key; nothing if none is wanted.
+    /// Appends a key and its versions that pass this filter to `page`. Omits the key if no version passes.
     fn encode(&self, page: &mut Vec<u8>, key: &[u8], chain: &Chain) {
         let count = chain.older().len() + 1;
         let visible = |index: usize| {

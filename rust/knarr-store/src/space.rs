@@ -17,7 +17,7 @@ use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError,
 
 /// The size of one entry in the list of changes: a revision and a shared key.
 pub(crate) const CHANGE_BYTES: usize = 48;
-/// Reading one change takes as long as skipping this many changes of other keys.
+/// How many skipped changes count as one read change, when a history scan limits its time under the lock.
 const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Space {
     pub compacted: Revision,
     /// The revision up to which history has been freed. It lags behind `compacted` while a snapshot is being read.
     pub dropped: Revision,
-    /// A snapshot reads at this revision, so everything visible there must stay.
+    /// While a snapshot is being written, the revision after which no history may be freed.
     pub pinned: Option<Revision>,
     /// The sum of the hashes of all current records, which is independent of their order of insertion.
     pub digest: u64,

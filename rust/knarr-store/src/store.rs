@@ -18,7 +18,7 @@ pub trait Store: Send + Sync {
         self.machine().revision(space)
     }
 
-    /// History up to and including this revision is compacted.
+    /// Returns the newest revision whose history has been compacted.
     fn compacted(&self, space: KeySpace) -> Revision {
         self.machine().compacted(space)
     }
@@ -28,7 +28,7 @@ pub trait Store: Send + Sync {
         self.machine().usage(space)
     }
 
-    /// One key, now or at revision `at`.
+    /// Returns the record of `key` at revision `at`, or its current record if `at` is None.
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
         self.machine().get(space, key, at)
     }
@@ -85,7 +85,7 @@ pub trait Store: Send + Sync {
 
     /// This member's state in its group. A store without a group is its own leader.
     fn standing(&self) -> Standing;
-    /// Resolves as soon as the state differs from `known`. It never does if the state cannot change.
+    /// Resolves with this member's [`Standing`] once it differs from `known`. The default never resolves.
     fn standing_after(&self, _known: Standing) -> BoxFuture<Standing> {
         Box::pin(std::future::pending())
     }

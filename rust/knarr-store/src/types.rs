@@ -168,7 +168,7 @@ pub struct Change {
     pub previous: Option<Arc<Record>>,
 }
 
-/// Part of a range.
+/// The records that one range read returned, up to its limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// Keys in order, with their records.
@@ -195,11 +195,11 @@ pub struct Lease {
 pub struct Usage {
     /// Keys with a current record.
     pub keys: u64,
-    /// Current records and their share of the index.
+    /// The bytes of current records, including their share of the index.
     pub live_bytes: usize,
-    /// Superseded versions.
+    /// The bytes of superseded versions and of the list of changes.
     pub history_bytes: usize,
-    /// Changes in history.
+    /// The number of changes in the history.
     pub changes: usize,
 }
 
@@ -229,7 +229,7 @@ pub trait Sink: Send + Sync {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]);
 }
 
-/// A walk calls this with each key and its record. Returning false ends the walk.
+/// The callback of a range scan. It gets each key and its record, and returns false to stop the scan.
 pub type Visit<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> bool + 'a;
 
 /// Why a store's operation failed.
@@ -246,7 +246,7 @@ pub enum StoreError {
     /// The leader was lost during the request. The write may have succeeded, or may still succeed.
     #[error("the leader was lost, and it is unknown whether the write happened")]
     OutcomeUnknown,
-    /// The leader that made this decision no longer leads. Nothing was written.
+    /// The transaction was fenced to a term that has ended. Nothing was written.
     #[error("this was decided in an earlier term; the current one is {term}")]
     Superseded { term: Term },
     #[error("the store is closed")]

@@ -22,7 +22,7 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads the output of the functions above; slices share the buffer.
+/// Decodes varints and length-prefixed bytes. The returned slices share its buffer.
 pub(crate) struct Reader {
     bytes: Bytes,
     at: usize,

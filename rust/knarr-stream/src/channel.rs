@@ -74,7 +74,7 @@ impl Protocol {
         (first < CHANNELS_MAX).then(|| Input::Data(first, message.slice(1..)))
     }
 
-    /// One message for `channel`, a number below [`CHANNELS_MAX`].
+    /// Encodes `bytes` as a WebSocket message for `channel`, which must be below [`CHANNELS_MAX`].
     pub fn encode(self, channel: u8, bytes: &[u8]) -> Output {
         if self.is_base64() {
             let mut text = String::with_capacity(1 + bytes.len().div_ceil(3) * 4);

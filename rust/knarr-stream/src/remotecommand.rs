@@ -39,7 +39,7 @@ pub fn exit_status(code: i32) -> String {
     )
 }
 
-/// The Status that reports any other failure.
+/// Builds the JSON Status for an exec that failed without an exit code.
 pub fn failure_status(message: &str) -> String {
     format!(
         r#"{{"metadata":{{}},"status":"Failure","message":{text},"reason":"InternalError","details":{{"causes":[{{"message":{text}}}]}},"code":500}}"#,

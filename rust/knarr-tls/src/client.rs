@@ -12,7 +12,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, 
 
 use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca, parse_if_version_1};
 
-/// A chain with its private key, for any version of X.509. Errors: either is malformed, or they do not match.
+/// Pairs a certificate chain of any X.509 version with its key. Errors: either is malformed, or they do not match.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
     let key = ring::sign::any_supported_type(&key)?;
     let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
@@ -34,7 +34,7 @@ pub struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Errors: there is no CA, or one is malformed.
+    /// Creates a verifier that trusts `authorities`. Errors: there is no CA, or a CA is malformed.
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;

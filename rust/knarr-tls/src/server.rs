@@ -15,7 +15,7 @@ use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca
 /// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
 #[derive(Debug)]
 pub struct ServerVerifier {
-    /// None: any certificate is accepted.
+    /// The trusted CAs; None accepts any certificate.
     roots: Option<RootCertStore>,
     /// The roots as they were given. A server may present one of them as its own certificate.
     trusted: Vec<CertificateDer<'static>>,
@@ -52,7 +52,7 @@ impl ServerVerifier {
         Self { file: Some(file), ..self }
     }
 
-    /// The verifier for the file's content, if that is usable and has changed.
+    /// Rereads the CA file and returns a new verifier. Returns None if the file is unchanged or unusable.
     fn reload(&self) -> Option<Self> {
         let pem = std::fs::read(self.file.as_ref()?).ok()?;
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().ok()?;

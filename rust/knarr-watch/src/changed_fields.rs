@@ -13,7 +13,7 @@ use knarr_value::{Str, Value, stored};
 const FIELDS_MAX: usize = 8;
 const PATH_BYTES_MAX: usize = 128;
 
-/// A modification is delivered only if it changes one of these fields.
+/// The field paths that a watch cares about. Modifications that change none of them are not delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedFields(Arc<[Str]>);
 

@@ -25,7 +25,7 @@ use wake_queue::{PendingWake, WakeQueue};
 /// Number of attempts to read an index while changes arrive. Each takes some microseconds.
 const SELECT_TRIES: usize = 100;
 
-/// Bounds of the hub.
+/// The size and age limits of the hub's ring buffers, and its bookmark interval.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Bytes of objects and frames in one resource's ring.
@@ -78,7 +78,7 @@ struct Resources {
     all: Vec<Option<Arc<Resource>>>,
 }
 
-/// One resource. One lock protects all its mutable state. It is held while one change is matched, or a few are read.
+/// The watch state of one resource. `state` is locked only to match one change or to read a few events.
 pub(crate) struct Resource {
     pub prefix: Bytes,
     pub state: Mutex<State>,

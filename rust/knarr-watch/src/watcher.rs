@@ -209,7 +209,7 @@ impl Watcher {
         self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES + 2 * initial.largest)
     }
 
-    /// The next frame. `None` when the watch's time is over, and also after `End`.
+    /// Polls for the next frame. Yields None after the watch's timeout, and after `End`.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
         loop {
             if self.ended {

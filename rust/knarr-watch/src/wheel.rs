@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// A watcher's class and its slot in it.
 pub(crate) type WatcherId = (u32, u32);
 
-/// Watchers by the second of their next bookmark or timeout. Entries can be stale, so callers must check `Slot::next`.
+/// Watchers by the second of their next bookmark or timeout. Entries can be stale, so check `WatcherSlot::next`.
 #[derive(Debug, Default)]
 pub(crate) struct TimerWheel(BTreeMap<u32, Vec<WatcherId>>);
 

@@ -15,7 +15,7 @@ use tonic::{IntoRequest, IntoStreamingRequest, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 impl RangeRequest {
-    /// Counts one key. This is the cheapest way to get etcd's current revision.
+    /// Builds a request that counts one key, which is the cheapest way to get etcd's current revision.
     pub fn count(key: Bytes) -> Self {
         Self { key, count_only: true, ..Self::default() }
     }
@@ -47,7 +47,7 @@ impl TxnRequest {
         Self { compare: Vec::new(), success }
     }
 
-    /// Executes `op` if [`Compare::created_at`] holds.
+    /// Builds a transaction that executes `op` if `key` was created in `revision` (0: if it does not exist).
     pub fn if_created_at(key: Bytes, revision: u64, op: RequestOp) -> Self {
         Self { compare: vec![Compare::created_at(key, revision)], success: vec![op] }
     }

@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// A new process, which reads the state of a short while ago.
+    /// Restarts a master, which loads a slightly older state.
     fn restart(&mut self, me: usize) {
         let at = self.etcd.log.len().saturating_sub(self.random.below(50) as usize);
         let paused_until = self.now + self.random.below(6_000);
@@ -282,7 +282,7 @@ fn reads_from_memory_are_current() {
         for master in &world.masters {
             assert!(world.etcd.log.len() - master.applied < 50, "seed {seed}");
         }
-        // The last one that runs reads from memory again.
+        // Pause all masters but one, which must then read from memory again.
         (1..MASTERS).for_each(|me| world.masters[me].paused_until = u64::MAX);
         let before = world.alone;
         assert!((0..500).all(|_| world.step(false)) && world.alone > before, "seed {seed}");

@@ -193,7 +193,7 @@ impl Shared {
         }
     }
 
-    /// The response of the first upstream server that answers.
+    /// Forwards a query that the index cannot fully answer, and builds the response from the upstream's reply.
     async fn forward(
         &self,
         client: &Client,

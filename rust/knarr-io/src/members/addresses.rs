@@ -20,7 +20,7 @@ struct AddressOverride {
 pub(crate) struct AddressOverrides(BTreeMap<MemberId, AddressOverride>);
 
 impl AddressOverrides {
-    /// `given` maps members' names to the addresses that the owner configured.
+    /// Creates overrides from `given`, which maps members' names to the addresses that the owner configured.
     pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
         let moved = |member: &Member| {
             let address = given.get(&member.name).filter(|address| **address != member.address)?.clone();

@@ -15,7 +15,7 @@ pub const HELLO: u8 = 1;
 pub const REFUSAL: u8 = 2;
 pub const MESSAGE: u8 = 3;
 pub const PIECE: u8 = 4;
-/// An empty response to a snapshot: it was processed.
+/// The kind of the empty frame that confirms that a snapshot was processed.
 pub const SNAPSHOT_ACK: u8 = 5;
 
 /// Either end of a connection, with or without TLS.

@@ -2,7 +2,7 @@
 //! member that opened it sends messages on it.
 //!
 //! ```text
-//! Raft thread --send--> route of a member --> dial, TLS, Hello, frames ----> accept, Hello checked, frames --> Inbox --> Raft thread
+//! Raft thread --send--> route of a member --> dial, TLS, Hello, frames --> accept, check Hello, frames --> Raft thread
 //! ```
 //!
 //! Delivery is not guaranteed: a route drops messages while it is full or disconnected, and Raft sends them again.
@@ -157,7 +157,7 @@ impl Transport {
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {
             Some(member) => self.addresses.resolve(member) == route.address,
-            // Keep the route to a caller that joined after this membership.
+            // Keep the route to an unknown member, which may have joined in a later membership.
             None => !membership.was_removed(*id),
         });
         for member in &membership.members {

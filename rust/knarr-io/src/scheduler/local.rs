@@ -2,7 +2,7 @@
 //! machinery.
 //!
 //! ```text
-//!   store --sink--> pending (newest change of each object) --take--> Driver --bind, write--> machinery --> store
+//!   store --sink--> pending (newest change per object) --take--> SchedulerDriver --bind, write--> machinery --> store
 //! ```
 //!
 //! Every master has a scheduler, but only the leader's places pods. Every write contains the term in which it was

@@ -94,7 +94,7 @@ impl Queue {
 pub(crate) struct GroupStatus {
     pub membership: Membership,
     pub members: Vec<MemberStatus>,
-    /// The others report that this member was removed.
+    /// Whether another member has reported that this member was removed from the group.
     pub removed: bool,
     /// See [`knarr_raft::Group::lost_entry`].
     pub lost_entry: Option<LogIndex>,
@@ -301,7 +301,7 @@ impl Driver {
         None
     }
 
-    /// Sends, writes, syncs, applies and responds.
+    /// Sends Raft's pending messages, syncs new entries, applies committed entries, and replies to their callers.
     fn process_ready(&mut self) {
         let net: &mut dyn Net = match &mut self.members {
             Some(members) => members,

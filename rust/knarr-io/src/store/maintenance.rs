@@ -31,7 +31,7 @@ pub(crate) struct Maintenance {
     pub spare: Box<dyn Fn() -> Result<(), knarr_base::DiskError> + Send>,
     pub history: Duration,
     pub interval: Duration,
-    /// Time between two audits.
+    /// The interval between comparisons of the state in memory with its digest.
     pub audit: Duration,
 }
 

@@ -95,7 +95,7 @@ pub enum OpenError {
 pub struct Stats {
     /// Commands proposed since start.
     pub proposals: u64,
-    /// Log entries that hold these commands.
+    /// Log entries proposed since start. Each entry holds one or more commands.
     pub entries: u64,
     /// Syncs of the log.
     pub syncs: u64,
@@ -484,7 +484,7 @@ impl Store for LocalStore {
         })
     }
 
-    /// A renewal changes only the deadline in memory.
+    /// Renews a lease by moving its deadline in memory. Nothing is written to the log.
     fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>> {
         let found = self.shared.machine.lease(lease).ok_or(StoreError::LeaseNotFound { lease });
         Box::pin(std::future::ready(found.map(|found| {

@@ -8,7 +8,7 @@ use knarr_base::{Clock, Instant, WallTime};
 /// Nanoseconds by which this process is ahead of the machine.
 static OFFSET_NANOS: AtomicU64 = AtomicU64::new(0);
 
-/// CLOCK_BOOTTIME, which includes the time when the machine is suspended, so that leases expire meanwhile; and
+/// The machine's real clock. Monotonic time is CLOCK_BOOTTIME, so that leases expire during a suspend. Wall time is
 /// CLOCK_REALTIME.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;

@@ -44,7 +44,7 @@ fn to_disk_error(operation: &'static str, file: &str) -> impl Fn(io::Error) -> D
 }
 
 impl DirectoryDisk {
-    /// The directory at `path`, which is created if it is missing. Other users have no access in any case.
+    /// Opens the directory at `path`, creates it if it is missing, and sets its mode to 0700.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         let name = path.display().to_string();
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(to_disk_error("make", &name))?;

@@ -227,7 +227,7 @@ impl World {
         }
     }
 
-    /// A watcher receives the changes of its member, and sometimes switches to another one.
+    /// Delivers and checks a watcher's new changes, or sometimes moves it to another member.
     pub(super) fn step_watcher(&mut self, index: usize) -> Verdict {
         self.schedule_within(300, Event::Watcher(index));
         let leaves = self.rng.chance(0.1);

@@ -106,7 +106,7 @@ pub(super) struct Host {
     pub incarnation: u64,
     /// The duration of a tick on this host's clock.
     pub tick_ms: u64,
-    /// Removed from the group, and switched off.
+    /// Whether the host is switched off for good, as after its removal from the group.
     pub gone: bool,
     /// Whether the next failure is a power loss, and not only the end of the process.
     pub loses_power: bool,

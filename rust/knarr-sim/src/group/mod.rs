@@ -571,7 +571,7 @@ impl World {
     }
 }
 
-/// A value that identifies its write.
+/// Builds a value that consists of the write's id and `length` bytes of padding.
 fn value_for_write(write: u64, length: u64) -> Bytes {
     let mut value = write.to_le_bytes().to_vec();
     value.resize(8 + length as usize, write as u8);

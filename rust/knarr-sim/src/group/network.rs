@@ -31,7 +31,7 @@ impl Network {
         Self { rng, loss, repeat, late, delay_ms, cut: BTreeMap::new() }
     }
 
-    /// From now on the network is reliable.
+    /// Restores all links, and stops losing and repeating messages.
     pub fn heal(&mut self) {
         (self.loss, self.repeat, self.late, self.delay_ms) = (0.0, 0.0, 0.0, 2);
         self.cut.clear();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  socket bytes --> Session::receive --> Vec<Event>         (open, reply, data, reset, pong, go away)
-//!  open/reply/data/reset/ping --> Session::output --> socket bytes
+//!  open/reply/data/reset/ping --> Session::take_output --> socket bytes
 //!
 //!  a stream:   open --FIN sent--> half closed (local)  --FIN received--> gone
 //!                   --FIN received--> half closed (remote) --FIN sent--> gone        RST at any time: gone

@@ -44,7 +44,7 @@ struct StreamState {
     received_fin: bool,
 }
 
-/// The state of one connection. Pass it the received bytes, and send the bytes from [`Session::output`].
+/// The state of one connection. Pass it the received bytes, and send the bytes from [`Session::take_output`].
 pub struct Session {
     role: Role,
     decoder: Decoder,
@@ -86,12 +86,12 @@ impl Session {
         Ok(events)
     }
 
-    /// The bytes to send now; may be empty.
+    /// Removes and returns the bytes that are waiting to be sent, which may be none.
     pub fn output(&mut self) -> Bytes {
         self.output.split().freeze()
     }
 
-    /// The number of bytes waiting in [`Session::output`].
+    /// The number of bytes waiting in [`Session::take_output`].
     pub fn output_len(&self) -> usize {
         self.output.len()
     }

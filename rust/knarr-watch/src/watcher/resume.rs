@@ -20,7 +20,7 @@ const NARROW_HISTORY_MAX: u64 = 10_000;
 type Candidate = (u64, Arc<Entry>, Option<Kind>);
 
 impl Watcher {
-    /// Builds the backlog after `last` and rejoins the class. Fails with the oldest available revision.
+    /// Queues the events missed since `last`. If they are gone, returns the oldest available revision as the error.
     pub(super) fn resume(&mut self) -> Result<(), Revision> {
         let resource = Arc::clone(&self.resource);
         // Try only the ring at first. The store's history is read without the lock, because that may take long.
