@@ -52,7 +52,7 @@ class RouteContext:
         self.host = options.host
         self.host_metrics = options.host.metrics
 
-        # These exist only in a running server.
+        # The following attributes are only set in a running server.
         self.port = 0
         self.scheduler: _core.Scheduler | None = None
         self.audit_backends: list[Backend] = []

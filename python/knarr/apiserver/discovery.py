@@ -135,7 +135,7 @@ def etag(document: bytes) -> str:
 
 
 def api_versions(server_address: str) -> Object:
-    """`/api`."""
+    """Build the APIVersions document for `/api`."""
     return {
         "kind": "APIVersions",
         "versions": ["v1"],
@@ -149,14 +149,14 @@ def _group_entry(group: str, versions: Sequence[str]) -> Object:
 
 
 def paths(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
-    """`/`: the list of paths."""
+    """Build the list of paths that is served at `/`."""
     listed = ordered_groups(kinds, registered)
     versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in listed.items() for v in ("", *vs)]
     return {"paths": sorted([*FIXED_PATHS, *versions])}
 
 
 def api_group_list(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
-    """`/apis`."""
+    """Build the APIGroupList document for `/apis`."""
     listed = [_group_entry(group, versions) for group, versions in ordered_groups(kinds, registered).items()]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": listed}
 
@@ -165,7 +165,7 @@ _CUSTOM_VERBS: Final = ("delete", "deletecollection", "get", "list", "patch", "c
 
 
 def api_group(kinds: Iterable[Kind], group: str, registered: ApiServiceIndex = _NO_API_SERVICES) -> Object | None:
-    """`/apis/GROUP`; None for a group without kinds."""
+    """Build the APIGroup document for `/apis/GROUP`; None if the group is not served."""
     versions = ordered_groups(kinds, registered).get(group)
     return {"kind": "APIGroup", "apiVersion": "v1", **_group_entry(group, versions)} if versions else None
 
@@ -198,7 +198,7 @@ def _subresource_gvk(kind: Kind, sub: Object) -> Object:
 
 
 def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object | None:
-    """`/api/v1` and `/apis/GROUP/VERSION`; None if there are no kinds."""
+    """Build the APIResourceList for `/api/v1` or `/apis/GROUP/VERSION`; None if it has no kinds."""
     resources: list[Object] = []
     for kind in _kinds_in(kinds, group, version):
         out: Object = {

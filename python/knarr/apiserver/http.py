@@ -86,10 +86,10 @@ class Response:
 class StreamedResponse:
     """A response with code 200 that is sent while it is produced, in the event loop of streams.py."""
 
-    subject: str  # Names such responses in the message of a 429.
+    subject: str  # What a 429 message calls responses of this type.
     content_type: str
     chunks: AsyncIterator[bytes]
-    weight: int  # How much it counts towards the limits.
+    weight: int  # How much this response counts towards the limits on concurrent streams.
     keep_alive: bytes = b""  # This is sent while there are no chunks.
 
 
@@ -101,7 +101,7 @@ class Reads:
     subresource: str = ""
     namespace_from: str = ""  # The query parameter with the namespace.
     name_from: str = ""  # The query parameter with the object's name.
-    when: str = ""  # A query parameter that must be `true`.
+    when: str = ""  # If set, the rule applies only when this query parameter is `true`.
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ class LeaderTasks:
         self._thread: threading.Thread | None = None
 
     def start(self, options: Options) -> None:
-        """Run in its own thread until `stop`."""
+        """Start the background thread that runs the leader's tasks until `stop`."""
         self._thread = threading.Thread(target=self._run, args=(options,), name="knarr-leading")
         self._thread.start()
 

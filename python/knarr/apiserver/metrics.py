@@ -74,7 +74,7 @@ def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any
 
 def store_metrics(stats: Mapping[str, Any]) -> str:
     """`Store.stats()` as text: totals since start, and sizes by key space."""
-    # An external store has no log here.
+    # Omit the log's totals for an external store, which has no local log.
     totals = [
         Family(name, kind, help_text, [Sample({}, stats[key])])
         for key, name, kind, help_text in _TOTALS

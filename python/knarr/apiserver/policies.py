@@ -30,7 +30,7 @@ _PREFIX: Final = "#/definitions/"
 
 
 class TypeChecker:
-    """Checks each revision of a policy once."""
+    """Type-checks ValidatingAdmissionPolicies, once for each revision."""
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
@@ -66,7 +66,7 @@ class TypeChecker:
         local.request("patch", *_RESOURCE, "", name, "status", _MANAGER, applied, content_type=_APPLY)
 
     def check(self, policy: Object) -> list[Object]:
-        """The policy's `expressionWarnings`."""
+        """Type-check a policy, and return its `expressionWarnings`."""
         schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
         kind_schemas = [
             (format_gvk(kind), json.dumps(schemas.of(kind)).encode())

@@ -24,11 +24,11 @@ class MasterQuota:
 
     bytes: int
     master: str
-    is_set: bool = False  # It comes from the setting, not from the size of the master's memory.
+    is_set: bool = False  # Whether the user set the quota. Otherwise it is derived from the master's memory.
 
 
 class SharedQuota:
-    """The quota of one server. Without a value of its own, the server publishes nothing and has the largest default."""
+    """Keeps a server's store quota at the smallest value that any master has published."""
 
     def __init__(self, store: _core.Store, machinery: _core.Machinery, local: Local) -> None:
         self._store = store
@@ -38,7 +38,7 @@ class SharedQuota:
         self._core.set(self._smallest.bytes)
 
     def describe(self) -> dict[str, Any]:
-        """The sizes of `_core.Quota.usage`, the master whose value applies, and whether it has the setting."""
+        """Report the store's usage, the master whose quota applies, and whether the user set that quota."""
         return self._core.usage() | {"master": self._smallest.master, "is_set": self._smallest.is_set}
 
     def reconcile(self, own: MasterQuota | None) -> None:

@@ -19,7 +19,7 @@ _resource_of = itemgetter("group", "version", "plural")
 
 
 class Registry:
-    """`ApiServer` documents the arguments and methods. `ranges` has the addresses and ports that kinds allocate."""
+    """Holds the served kinds; see `ApiServer` for the methods. `ranges` has the allocatable addresses and ports."""
 
     def __init__(
         self,

@@ -29,7 +29,7 @@ class RunningPod(NamedTuple):
     namespace: str
     name: str
     node: str
-    labels: bytes  # They are encoded as JSON.
+    labels: bytes  # The pod's labels, as JSON.
     containers: list[str]  # The names of the running containers.
     annotations: Mapping[str, str]  # Only those that set the usage on hollow nodes.
 

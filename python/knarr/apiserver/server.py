@@ -300,7 +300,7 @@ class ApiServer:
         self._registry.remove_kind(group, version, plural)
 
     def add_kind(self, kind: Kind) -> None:
-        """`add_kinds` with one kind."""
+        """Start to serve one kind; see `add_kinds`."""
         self.add_kinds(kind)
 
     def add_route(self, route: Route) -> None:

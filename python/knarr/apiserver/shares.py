@@ -45,7 +45,7 @@ class RouteCpuLimiter:
 
 
 class ThreadShares:
-    """Limits each user's threads. It remains for custom routes that predate the gateway's own limit."""
+    """Limits each user's concurrent handlers. Kept for custom routes that predate the gateway's own limit."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -193,7 +193,7 @@ class UsageCache:
             self._changed.notify_all()
 
     def _sample_nodes(self, nodes: dict[str, Object]) -> dict[str, Object]:
-        """Take a sample of each node. Returns those that have no earlier one."""
+        """Sample each node's counters, and return the nodes that have no earlier sample."""
         with ThreadPoolExecutor(min(_PARALLEL_READS, len(nodes))) as threads:
             samples = dict(zip(nodes, threads.map(self._sample, nodes.values()), strict=True))
         with self._changed:

@@ -71,5 +71,5 @@ def is_local(address: str) -> bool:
 
 
 def bracket_ipv6(address: str) -> str:
-    """An address in the form that URLs use."""
+    """Put an IPv6 address in brackets, as URLs require. Other addresses are unchanged."""
     return f"[{address}]" if ":" in address else address

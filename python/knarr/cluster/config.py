@@ -157,7 +157,7 @@ def load(data_dir: str | None) -> Config:
 
 
 def saved_settings(directory: str) -> dict[str, Any]:
-    """The saved settings by field; none if the directory holds no cluster. Raises Refusal."""
+    """Read the saved settings by field name; empty if the directory holds no cluster. Raises Refusal."""
     paths = Paths(Path(directory))
     return read_settings_file(paths.config) or read_settings_file(paths.config_copy)
 

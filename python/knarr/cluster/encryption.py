@@ -134,7 +134,7 @@ def blocking_problem(config: Config, found: Status) -> Refusal | None:
 
 
 def status_lines(found: Status) -> list[str]:
-    """The line of `knarr status`; none if this host does not know."""
+    """The line about encryption in `knarr status`; empty if the state is unknown."""
     if not found:
         return []
     state = "encrypted" if found["finished"] else "the key is changing; see `knarr secrets status`"

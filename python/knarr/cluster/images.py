@@ -186,7 +186,7 @@ def is_ready(node: Any) -> bool:
 
 
 def require_image_store(config: Config) -> None:
-    """Raises Refusal if this host's node has no images, or if this user may not load them."""
+    """Raises Refusal if this host's node is hollow, or if this user may not load images."""
     if not config.real:
         raise Refusal("this host's node runs no real containers", "run the command on a host whose node does")
     if os.geteuid() != 0:

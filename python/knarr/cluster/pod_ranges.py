@@ -35,7 +35,7 @@ class RangeUsage(NamedTuple):
 
 
 def list_ranges(config: Config) -> list[RangeUsage]:
-    """The configured range, then the added ones. Raises Refusal."""
+    """List the usage of all pod ranges, starting with the configured one. Raises Refusal."""
     with translate_api_errors("cannot list the pod ranges", MASTER_HINT):
         return count_usage(
             _pod_ranges(config, call(config, "GET", NAMESPACE_PATH)), config.node_prefix, list(_list_nodes(config))

@@ -60,7 +60,7 @@ LAGGARD_HINT = (
 
 @dataclass(frozen=True, slots=True)
 class Laggard:
-    """A host or an object that has not followed a stage."""
+    """A host or object that has not reached the current stage of a key rotation."""
 
     kind: str  # master, node, ConfigMap or Secret
     name: str
@@ -72,7 +72,7 @@ class Laggard:
 
 @dataclass(frozen=True, slots=True)
 class PublishedState:
-    """The newest state that this master can verify."""
+    """The newest key rotation state that this master can verify."""
 
     secret: Object | None  # None if the Secret does not exist.
     state: Rotation | None
@@ -100,7 +100,7 @@ def read_published(config: Config) -> PublishedState:
 
 
 def _write_secret(config: Config, found: PublishedState, data: dict[str, str]) -> None:
-    """Raises Conflict or AlreadyExists if the Secret has changed since it was read."""
+    """Write the rotation's Secret. Raises Conflict or AlreadyExists if it has changed since it was read."""
     if found.secret is None:
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": data}
         call(config, "POST", SECRETS, body)

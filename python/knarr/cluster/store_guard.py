@@ -81,7 +81,7 @@ def has_log(config: Config) -> bool:
 
 
 def local_problem(config: Config) -> Refusal | None:
-    """Why this master's own files forbid a start. The store finds damage itself when it is opened."""
+    """Find a problem in this master's files that prevents a start. Corruption is detected when the store opens."""
     if not config.master:
         return None
     record, paths = group_record.read(config), config.paths

@@ -19,7 +19,7 @@ class Column:
     priority: int = 0  # 1 shows the column only with `-o wide`
     default: str = ""  # shown if `path` is absent
     of: str = ""
-    json_path: str = ""  # for custom kinds
+    json_path: str = ""  # a JSONPath, used by the columns of custom kinds
 
     def document(self) -> dict[str, Any]:
         """Return the column's JSON form. Raises ValueError if it has no path, cell or json_path."""

@@ -132,7 +132,7 @@ class Custom:
     schema: Mapping[str, Any]  # `openAPIV3Schema`
     stored: bool = True  # whether objects are stored in this version
     served: bool = True  # whether clients may use this version
-    defined_by: tuple[str, str, str] | None = None  # the group, plural and name of the defining object
+    defined_by: tuple[str, str, str] | None = None  # the group, plural and name of the CRD that defines this kind
     webhook: Mapping[str, Any] | None = None  # `spec.conversion.webhook`
 
 

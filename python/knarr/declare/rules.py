@@ -49,12 +49,12 @@ def one_of(*values: str, optional: bool = False, required: bool = False, invalid
 
 
 def one_of_pointer(*values: str) -> Node:
-    """As `one_of`, for a field that may be absent but not ""."""
+    """Like `one_of`, but a missing field is allowed, while "" is still checked."""
     return when(is_set(pointer=True), one_of(*values))
 
 
 def text_pointer(format_: str) -> Node:
-    """As `text`, for a field that may be absent but not ""."""
+    """Like `text`, but "" is checked too. Only a missing field is skipped."""
     return when(is_set(pointer=True), text(format_, empty=True))
 
 
@@ -245,7 +245,7 @@ def same(place: str, other: str) -> Node:
 
 
 def count_of(fields: Sequence[str], low: int, high: int | None = None) -> Node:
-    """Between `low` and `high` of the fields are not null."""
+    """True if between `low` and `high` of the fields are not null."""
     return {"count": list(fields), "min": low} | ({} if high is None else {"max": high})
 
 

@@ -45,7 +45,7 @@ class Plan(Sequence["str | None"]):
 
 
 class Report(NamedTuple):
-    """The results for one node. They are empty if it was skipped, because enough other nodes had been found."""
+    """One node's filter and score results. Empty if the node was skipped because enough others fit."""
 
     reasons: list[str]  # Why the pod does not fit.
     scores: dict[str, int]  # The weighted score of each plugin.

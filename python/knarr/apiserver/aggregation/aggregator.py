@@ -45,7 +45,7 @@ class Aggregator:
     """The APIServices of a server. `snapshot` is replaced when they, or the documents of their servers, change."""
 
     def __init__(self, server: Registry) -> None:
-        """An `ApiServer` can stand in for its registry."""
+        """`server` may be a `Registry` or an `ApiServer`."""
         self.snapshot = Snapshot()
         self._registry = server
         self._core = _core.Aggregator(server.gateway)

@@ -18,7 +18,7 @@ RESOURCE: Final = ("apiregistration.k8s.io", "v1", "apiservices")
 
 
 class Availability(NamedTuple):
-    """The condition Available."""
+    """The status, reason and message of an APIService's Available condition."""
 
     available: bool
     reason: str
@@ -42,7 +42,7 @@ def is_available(api_service: Object) -> bool:
 
 
 def with_availability(api_service: Object, availability: Availability) -> Object | None:
-    """The APIService with this condition; None if it has it already."""
+    """Return the APIService with its Available condition updated, or None if nothing would change."""
     old = custom_kinds.find_condition(api_service, "Available") or {}
     available, reason, message = availability
     if (old.get("status"), old.get("reason"), old.get("message")) == (str(available), reason, message):

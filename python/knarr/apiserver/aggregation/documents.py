@@ -142,7 +142,7 @@ def _fetch_openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenA
 
 
 def extract_swagger_paths(document: Object, prefix: str) -> bytes:
-    """The paths with this prefix, and the definitions that they need. Shared parameters are written out."""
+    """Extract the paths with this prefix and the definitions that they use. Shared parameters are inlined."""
     definitions: Object = {}
 
     def resolve_references(value: Any) -> Any:

@@ -105,7 +105,7 @@ class Registration:
             done = self._ended or self._reconcile()
 
     def _reconcile(self) -> bool:
-        """Returns whether everything was written."""
+        """Create, update and delete the local APIServices. Returns whether all writes succeeded."""
         term, kinds, existing = self._state
         if not term:
             return True

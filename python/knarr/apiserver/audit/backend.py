@@ -31,7 +31,7 @@ class Sink(Protocol):
         """How long to wait for more events before writing a batch."""
 
     def write(self, lines: bytes) -> int:
-        """Deliver the first lines, and return their size. Raises Rejected, or OSError if it is worth another try."""
+        """Deliver some or all lines, and return their size in bytes. Raises Rejected, or a retryable OSError."""
 
 
 class Backend:

@@ -59,7 +59,7 @@ class LogFile:
         for newer_count, time in enumerate(older, 1):
             path = self._rotated_name(time)
             with suppress(FileNotFoundError):
-                # A name may be in the future, so the last write counts too.
+                # Check the modification time too, because the time in the name may be in the future.
                 too_old = self.days_max and min(time.timestamp(), path.stat().st_mtime) < expired.timestamp()
                 if too_old or 0 < self.rotated_max <= newer_count:
                     path.unlink()

@@ -36,7 +36,7 @@ def _lease_rule(*verbs: str) -> Object:
 
 
 def _parse_subject(name: str) -> Object:
-    """`user:NAME`, `group:NAME`, or `account:NAMESPACE` for all accounts there."""
+    """Parse `user:NAME`, `group:NAME`, or `account:NAMESPACE` (all ServiceAccounts in that namespace)."""
     kind, _, of = name.partition(":")
     if kind == "account":
         return {"kind": "ServiceAccount", "serviceAccount": {"name": "*", "namespace": of}}
@@ -95,7 +95,7 @@ def _levels() -> Iterator[tuple[str, Object]]:
 
 
 def objects() -> Iterator[Object]:
-    """All objects, with levels before the schemas that name them."""
+    """Yield the default PriorityLevelConfigurations, then the FlowSchemas that refer to them."""
     for name, spec in _levels():
         yield _flow_control_object("PriorityLevelConfiguration", name, spec)
     for name, (level, precedence, distinguisher, subjects, requests) in _SCHEMAS.items():

@@ -26,7 +26,7 @@ _PRESERVED_METADATA: Final = ("labels", "annotations", "finalizers", "ownerRefer
 
 
 def kinds(definition: Mapping[str, Any]) -> list[Kind]:
-    """The kind in all its versions, also those that are not served."""
+    """Build a kind for each version of a CRD, including versions that are not served."""
     spec, names = definition["spec"], definition["status"]["acceptedNames"]
     fields = {
         each["jsonPath"].removeprefix(".") for one in spec["versions"] for each in one.get("selectableFields", ())
@@ -146,7 +146,7 @@ def deprecation_warning(spec: Object, version: Object) -> str:
 
 
 class AcceptedNames(NamedTuple):
-    """The names that a definition holds, which others in its group cannot use."""
+    """The names that a CRD has been granted. Other CRDs in its group cannot use them."""
 
     name: str
     group: str
@@ -189,7 +189,7 @@ def with_condition(
 def accept_names(
     definition: Mapping[str, Any], others: Iterable[AcceptedNames]
 ) -> tuple[Object, tuple[str, str] | None]:
-    """The names that a definition gets, and the reason and message if some of them belong to another one."""
+    """Decide which names a CRD gets. Also returns a reason and message if another CRD holds some of them."""
     wanted = definition["spec"]["names"]
     current = accepted_names(definition)
     taken = [one.accepted for one in others if one.group == current.group and one.name != current.name]
@@ -223,7 +223,7 @@ def accept_names(
 
 
 def desired_status(definition: Mapping[str, Any], others: Iterable[AcceptedNames], now: str) -> Object | None:
-    """The status that a definition should have; None if it has that already. Once established, it stays so."""
+    """Compute a CRD's new status, or None if it is unchanged. An established CRD stays established."""
     old = definition.get("status") or {}
     names, conflict = accept_names(definition, others)
     conditions = old.get("conditions") or []

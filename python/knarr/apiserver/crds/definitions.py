@@ -36,11 +36,11 @@ _TERMINATING_VERBS: Final = ("delete", "deletecollection", "get", "list", "watch
 
 @dataclass(frozen=True, slots=True)
 class _DefinitionState:
-    """A definition as it was last read."""
+    """The last observed state of a CRD."""
 
     revision: int
     summary: AcceptedNames
-    pending: bool  # The leader has work to do for it.
+    pending: bool  # Whether the leader must reconcile this CRD again.
     deleting: bool = False
     fingerprint: tuple[str, ...] = ()  # Changes whenever the served kinds would change.
     plural: str = ""
@@ -128,7 +128,7 @@ class DefinitionController:
         )
 
     def _serve_definition(self, name: str, definition: Object, pending: bool = False) -> None:
-        """Serve an established definition as it is now. A definition whose served part is unchanged costs nothing."""
+        """Start or update serving the kinds of an established CRD. Unchanged kinds are not rebuilt."""
         metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
         known = self._known.get(name)
         established = custom_kinds.is_condition_true(definition, "Established")
@@ -145,7 +145,7 @@ class DefinitionController:
         elif established:
             kinds = custom_kinds.kinds(definition)
             if deleting and not any(kind.custom and kind.custom.served for kind in kinds):
-                # Its objects can only be deleted if they are served.
+                # Serve the kinds of a terminating CRD, because its objects could not be deleted otherwise.
                 kinds = [replace(kind, custom=replace(kind.custom, served=True)) for kind in kinds if kind.custom]
             served = frozenset(kind.version for kind in kinds if kind.custom and kind.custom.served)
             if known is not None:
@@ -171,20 +171,20 @@ class DefinitionController:
             self._registry.remove_kind(known.summary.group, version, known.plural)
 
     def _delete_instances(self, local: Local, definition: Object, now: str) -> None:
-        """Delete the objects of a deleted definition. Once they are gone, the definition may go too."""
+        """Delete the custom objects of a terminating CRD, so that the CRD itself can be removed."""
         metadata, known = definition["metadata"], self._known[definition["metadata"]["name"]]
         if FINALIZER not in metadata.get("finalizers", ()):
             return
         status = definition["status"]
         why = "NeverEstablished", "resource was never established"
         if known.served:
-            # The storage version needs no conversion.
+            # Use the storage version, because it needs no conversion.
             stored = next(each["name"] for each in definition["spec"]["versions"] if each["storage"])
             version = stored if stored in known.served else min(known.served)
             where = known.summary.group, version, known.plural
             instances = local.list(*where)
             if instances:
-                # This write fails if the definition has changed, so a newer one with its name keeps its objects.
+                # This write fails if the CRD has changed, which protects the objects of a recreated CRD.
                 running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
                 conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", True, running, now)
                 definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
@@ -200,7 +200,7 @@ class DefinitionController:
 
 
 def schema_of(local: Local, kind: Any) -> Object:
-    """The schema of a custom kind (its document), read from its definition. Raises StatusError if that is gone."""
+    """Read a custom kind's schema from its CRD. Raises StatusError if the CRD is gone."""
     name = kind["definedBy"]["name"]
     definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
     versions = definition["spec"]["versions"]

@@ -54,7 +54,7 @@ def translate_key_errors() -> Iterator[None]:
 
 @contextmanager
 def _try_lock(directory: Path) -> Iterator[bool]:
-    """Yields whether it has the directory's lock."""
+    """Try to lock a directory, and yield whether that succeeded."""
     make_directory(directory, 0o700)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -121,7 +121,7 @@ class EncryptionManager:
             self._file.make_current(key)
 
     def start(self, local: Local) -> None:
-        """Run in its own thread until `stop`."""
+        """Start the background thread that advances key changes until `stop`."""
         self._local = local
         self._thread.start()
 
@@ -133,7 +133,7 @@ class EncryptionManager:
             self._thread.join()
 
     def enable(self) -> bool:
-        """Begin to encrypt. Returns False if that has happened before. Raises Conflict."""
+        """Enable the encryption of Secrets. Returns False if it was already enabled. Raises Conflict."""
         state = self._current_state()
         if state.key:
             self._core.write({"change": encode(state.change)}, state.unchanged())  # Make all masters report again.

@@ -34,7 +34,7 @@ class KeyChange:
 
 @dataclass(frozen=True, slots=True)
 class MasterProgress:
-    """One master's progress."""
+    """One master's progress in a change of the encryption key."""
 
     member: int = 0  # Distinguishes masters that had the same name.
     key: str = ""  # The current key in its key file.
@@ -100,7 +100,7 @@ class State:
         return last if last.member == master.member else MasterProgress(master.member, clean_since=last.clean_since)
 
     def pending(self, master: Master) -> str:
-        """What a master has not done yet; "" if nothing."""
+        """Describe the step of the key change that a master has yet to finish; "" if it is done."""
         report = self.report(master)
         if report.key != self.key:
             return "has not saved the key"

@@ -30,7 +30,7 @@ class Cursor:
         self._oldest = self._newest = ""
 
     def resume(self) -> LogQuery:
-        """The query for another connection."""
+        """Return the query that continues the search after a reconnect."""
         self._to_skip = dict(self._delivered)
         bounds = [self._query.since or 0]
         if self._newest:

@@ -26,7 +26,7 @@ class Merger:
         del self._batches[node]
 
     def take(self) -> list[bytes]:
-        """The lines that no later batch can precede."""
+        """Remove and return the lines whose order is final, because no later batch can precede them."""
         if not self._batches or not all(self._batches.values()):
             return []
         horizon = min(time_of(lines[-1]) for lines in self._batches.values())

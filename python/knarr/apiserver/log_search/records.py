@@ -36,7 +36,7 @@ time_of: Callable[[bytes], bytes] = itemgetter(slice(9, 39))
 
 
 class NodeError(Exception):
-    """Why a node's result is incomplete."""
+    """A node's search failed, so its result is incomplete."""
 
 
 class Notice(NamedTuple):
@@ -57,7 +57,7 @@ class Mark(Enum):
 
 
 Item = list[bytes] | Notice | Mark
-"""A list has encoded lines without their newline, and is never empty."""
+"""A part of a search result. A list holds one or more encoded lines, without their newlines."""
 
 
 def encode_end_record(*, partial: bool) -> bytes:

@@ -13,7 +13,7 @@ from knarr.errors import StatusError
 from knarr.logs.query import LogQuery
 
 _WEIGHT_MIN: Final = 32
-"""A search counts as at least this many nodes."""
+"""The minimum weight of a search in the stream limits, in nodes."""
 _BYTES_PER_NODE: Final = 1 << 20
 
 _response = partial(StreamedResponse, "log searches", "application/x-ndjson", keep_alive=b"\n")

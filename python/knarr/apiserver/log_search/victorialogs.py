@@ -32,7 +32,7 @@ Batches = dict[int, int]
 PAGE_ROWS_MAX = 10_000
 PAGE_BYTES_MAX = 8 << 20
 TAIL_BYTES_MAX = 16 << 20
-"""A longer tail is read twice: backwards to find its beginning, and then forwards."""
+"""Tails with more lines than this are read twice: backwards to find the start, then forwards."""
 POLL_SECONDS = 1.0
 _SECOND: Final = 10**9
 _TIMEOUT_SECONDS: Final = 120.0
@@ -46,11 +46,11 @@ _ROW_BYTES_MAX: Final = 16 << 20
 
 
 class StoreError(Exception):
-    """Why the result is incomplete."""
+    """A request to VictoriaLogs failed, so the result is incomplete."""
 
 
 async def search(store: LogEndpoint, query: LogQuery) -> AsyncGenerator[bytes, None]:
-    """Chunks of whole records, with the end record. A failure becomes a notice."""
+    """Run a search, and yield chunks of whole records and then the end record. A failure is sent as a notice."""
     partial, left = False, query.limit
     try:
         async with (
@@ -129,7 +129,7 @@ class _Client:
         return rows, max(len(rows) / size, read / PAGE_BYTES_MAX)
 
     async def _fetch_rows(self, text: str, bytes_max: float) -> tuple[list[Row], int]:
-        """The rows, and the bytes that were read."""
+        """Run a query, and return its rows and the number of bytes read."""
         rows, size = [], 0
         async with aclosing(self._stream_query(f"{text} | fields {self._query.fields}")) as chunks:
             async for chunk in chunks:
@@ -145,7 +145,7 @@ class _Client:
         return rows, size
 
     async def _stream_query(self, text: str) -> AsyncGenerator[bytes, None]:
-        """Chunks of whole rows."""
+        """Send a query, and yield the response in chunks of whole rows."""
         form = {"query": f"{self._query.logsql} {text}", "allow_partial_response": "0"}
         try:
             async with self._session.post(self._url, data=form, allow_redirects=False) as response:

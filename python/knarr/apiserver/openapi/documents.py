@@ -101,7 +101,7 @@ ZERO_VALUES: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64":
 class OpenApi:
     """The documents of one aggregated group version."""
 
-    v3_url: str = ""  # It contains the hash of v3.
+    v3_url: str = ""  # The URL of the v3 document, which includes its hash.
     v3: bytes | None = None
     v2: bytes | None = None  # The paths and definitions, in JSON.
 
@@ -320,7 +320,7 @@ class CustomDocuments:
 
 
 def group_versions(kinds: Iterable[Kind]) -> dict[str, list[Kind]]:
-    """`api/v1` and `apis/GROUP/VERSION`, each with its kinds."""
+    """Group kinds by their path, `api/v1` or `apis/GROUP/VERSION`."""
     out: dict[str, list[Kind]] = {}
     for kind in kinds:
         path = f"apis/{group_version(kind['group'], kind['version'])}" if kind["group"] else f"api/{kind['version']}"

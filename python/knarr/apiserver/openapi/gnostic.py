@@ -196,7 +196,7 @@ def _encode_field(number: int, form: str, value: Any) -> bytes:
 
 
 def encode_message(name: str, value: Any) -> bytes:
-    """Raises ValueError for a key that is not in the table, so that nothing is omitted silently."""
+    """Encode a JSON value as the protobuf message `name`. Raises ValueError for a key that is not in the table."""
     if name in CUSTOM_ENCODERS:
         return CUSTOM_ENCODERS[name](value)
     fields = MESSAGES[name]

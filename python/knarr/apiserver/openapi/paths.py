@@ -106,7 +106,7 @@ def _camel_case(text: str) -> str:
 
 
 class OperationBuilder:
-    """Operations in the format of one version."""
+    """Builds the operation objects of OpenAPI v2 or v3."""
 
     def __init__(self, version: int, known: Mapping[str, Any], custom: bool) -> None:
         self.version = version

@@ -18,7 +18,7 @@ PATH = "/knarr/v1/encryption"
 
 @contextmanager
 def encryption_manager(context: RouteContext) -> Iterator[EncryptionManager]:
-    """The server's manager, whose errors become StatusError."""
+    """Yield the server's encryption manager, and convert its errors to StatusError."""
     if context.encryption is None:
         raise StatusError.unavailable("this server has no directory")
     try:

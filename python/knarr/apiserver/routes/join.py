@@ -103,7 +103,7 @@ def join(context: RouteContext, request: Request) -> Response:
 
 
 def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, str]:
-    """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
+    """Register a new master, and return the files for its `pki`. Call this after all checks. Raises StatusError."""
     folder, files = pki_dir(context), {}
     if body.get("raftCA"):  # the certificates of an older version do not say when it joined
         joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
@@ -146,7 +146,7 @@ def leave(context: RouteContext, request: Request) -> Response:
         context.local.request("delete", "", "v1", "nodes", "", name)
     with suppress(NotFound):
         context.local.request("delete", *NODE_LEASES, name)
-    # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
+    # Do not revoke a master that is still a member. On etcd, a stopped master is listed until its lease ends.
     remaining = [
         each for each in context.store.members()[1] if not is_on_etcd(context) or is_this_member(context, each)
     ]

@@ -11,7 +11,7 @@ DEBUG_VERBOSITY_MIN = 4
 
 
 def set_level(context: RouteContext, request: Request) -> Response:
-    """The body is the name of a level, or a verbosity of Kubernetes."""
+    """Set the log level from the request body, which is a level name or a Kubernetes verbosity."""
     level = request.body.decode("ascii", "replace").strip()
     if level.isdecimal() and len(level) < 10:
         level = "debug" if int(level) >= DEBUG_VERBOSITY_MIN else "info"

@@ -45,7 +45,7 @@ def check_removal(context: RouteContext, request: Request) -> Response:
 
 
 def require_removable(context: RouteContext, name: str) -> Object:
-    """The member with this name. Raises StatusError."""
+    """Return the member with this name. Raises StatusError if it is unknown or cannot be removed now."""
     found = next((each for each in context.store.members()[1] if each["name"] == name), None)
     if found is None:
         raise StatusError.not_found("", "members", name)

@@ -60,8 +60,8 @@ class Record:
 
     group: Group
     member: int = 0  # This master's id; 0 until its store exists.
-    applied: int = 0  # The index of an entry that its store is known to have.
-    address: str = ""  # Where it last served.
+    applied: int = 0  # A log index that this master's store is known to have applied.
+    address: str = ""  # The address at which this master last served.
     masters: dict[str, str] = field(default_factory=dict)  # The members' addresses, by name.
     former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
     removed: bool = False  # If set, this master must not serve again.
@@ -77,7 +77,7 @@ class Record:
 
 
 def read(config: Config) -> Record | None:
-    """Returns None for a missing or damaged record. It is then rebuilt from the store or a master's response."""
+    """Read the group record; None if it is missing or damaged. It is then rebuilt from the store or a master."""
     record = _parse_record(_read_json(config.paths.group))
     label = parse_group(_read_json(config.paths.store / LABEL_FILE)) if config.master else None
     if label is not None and (record is None or label.succeeds(record.group)):

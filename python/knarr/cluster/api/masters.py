@@ -38,7 +38,7 @@ def api_address(member: str) -> str:
 
 
 def member_address(api: str) -> str:
-    """The reverse of `api_address`."""
+    """Convert a member's API address to its Raft address, whose port is higher by one."""
     host, _, port = api.rpartition(":")
     return f"{host}:{int(port) + 1}"
 

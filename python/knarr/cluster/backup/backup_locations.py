@@ -19,7 +19,7 @@ from knarr.cluster.settings.backup_s3_settings import Url, is_url, parse
 
 
 def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]:
-    """Like `snapshots.save`. Raises Refusal, OSError."""
+    """Save a snapshot to a path or an s3:// URL, and return its description. Raises Refusal, OSError."""
     if not is_url(location):
         return snapshots.save(config, Path(location))
     url = _object_url(location)
@@ -35,7 +35,7 @@ def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]
 
 @contextmanager
 def local_file(location: str, s3: Mapping[str, Any]) -> Iterator[Path]:
-    """The file itself, or a private download, whose errors then name the URL. Raises Refusal, OSError."""
+    """Yield a local path for a snapshot, after downloading it if `location` is a URL. Raises Refusal, OSError."""
     if not is_url(location):
         yield Path(location)
         return

@@ -23,7 +23,7 @@ CONNECT_SECONDS_MAX: Final = 10
 READ_SECONDS_MAX: Final = 120  # This timeout also covers the upload of one part.
 TRANSFER_SECONDS_MAX: Final = 3 * 3600
 RETRIES_MAX: Final = 3  # S3 expects clients to repeat a request after a 500 or 503
-PART_BYTES: Final = 5 << 20  # the least that S3 accepts
+PART_BYTES: Final = 5 << 20  # The smallest part size that S3 accepts.
 PARALLEL_PARTS: Final = 2
 KEYS_HINT: Final = "check the keys of --snapshot-s3-credentials or AWS_ACCESS_KEY_ID, and their permissions"
 SERVER_HINT: Final = "check that server, --snapshot-s3-endpoint and --snapshot-s3-region"
@@ -96,7 +96,7 @@ class Bucket:
             raise
 
     def download(self, url: Url, file: Path) -> None:
-        """Create `file` with mode 0600."""
+        """Download an object to a new file with mode 0600."""
         with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
             out.writelines(self._read_chunks(url))
 

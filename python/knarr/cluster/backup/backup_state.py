@@ -13,7 +13,7 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.settings.parsing import parse_schedule
 
 INITIAL_DELAY_SECONDS: Final = 600
-"""No backup is made this soon after a start, when the cluster is busy."""
+"""The minimum delay from a start to the first backup, because a starting cluster is busy."""
 RETRY_SECONDS: Final = 300
 OVERDUE_SECONDS: Final = 3600
 
@@ -38,7 +38,7 @@ class State:
 
 
 def read(config: Config) -> State:
-    """Load the state. If the file is lost or damaged, it is empty, and existing backups are never deleted."""
+    """Load the backup state. A lost or damaged file gives an empty state, so earlier backups are never deleted."""
     try:
         saved = json.loads(config.paths.backup_state.read_bytes())
         backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])

@@ -109,7 +109,7 @@ def _resolve_pending(state: State) -> State:
 
 
 def is_intact(backup: Backup) -> bool:
-    """Whether the file is still the one that was written, as far as its size shows."""
+    """Whether the backup's file exists and has the recorded size."""
     try:
         return os.lstat(backup.path).st_size == backup.size
     except FileNotFoundError:

@@ -73,7 +73,7 @@ def temp_path_of(file: Path) -> Path:
 @contextmanager
 def write_verified_temp(config: Config, file: Path) -> Iterator[dict[str, Any]]:
     """Write and verify a snapshot at the temporary path of `file`, and yield its description. The caller holds
-    `lock_scratch`, and may `publish` the snapshot. Raises Refusal, OSError."""
+    `lock_scratch`, and may then call `publish_temp_file`. Raises Refusal, OSError."""
     draft = temp_path_of(file)
     recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
     # The master lacks the administrator's private keys, so it verifies the file with a throwaway key.

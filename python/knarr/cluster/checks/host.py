@@ -49,7 +49,7 @@ class Host:
         return next((name for name in ("ubuntu", "debian", "rhel", "fedora") if name in names), "")
 
     def install_command(self, package: str) -> str:
-        """How to install what Debian calls `package`."""
+        """The command that installs a package on this host. `package` is its Debian name."""
         if self.family in ("debian", "ubuntu"):
             return f"apt-get install {package}"
         if self.family == "rhel" and package in DOCKER_PACKAGES:

@@ -32,7 +32,7 @@ def check_modules(config: Config, host: Host) -> Iterator[Result]:
     present = built_in | {name for name in MODULES if host.path(f"/sys/module/{name}").exists()}
     if host.path(sysctl_path(BRIDGE_FILTER)).exists():
         present.add("br_netfilter")
-    # Without these lists, as in a container, most built-in modules look like missing ones.
+    # If the module lists are missing, as in a container, built-in modules look absent, so check only br_netfilter.
     missing = [name for name in (MODULES if loadable else ["br_netfilter"]) if name not in present | loadable]
     for name in missing:
         optional = config.cri is not None or (name == "vxlan" and config.pod_routing != "vxlan")

@@ -39,12 +39,12 @@ SETTINGS_FILES = ("config.copy", "config.json")
 class Volume:
     path: Path
     details: Record
-    is_inside: bool  # It is deleted with the data directory.
+    is_inside: bool  # Whether the volume is in the data directory, and so is deleted with it.
     is_current: bool = False  # The details come from the API, not from the last mount.
 
     @property
     def is_disposable(self) -> bool:
-        """Whether `leave` deletes it. A recorded policy is not enough, because it may have been changed since."""
+        """Whether `leave` deletes this volume. The policy must come from the API, as the recorded one may be stale."""
         return self.is_inside and self.is_current and self.details.policy == "Delete"
 
 
@@ -235,7 +235,7 @@ def _refuse_mounts(data_dir: Path, is_affected: Callable[[Path], bool]) -> None:
 def _delete_kubeconfig(config: Config) -> None:
     if config.kubeconfig:
         copy, ours = Path(config.kubeconfig), config.paths.admin_kubeconfig
-        # do not delete files that others have created there since
+        # Delete the copy only if it is unchanged, because the user may have replaced it.
         if copy.exists() and ours.exists() and copy.read_bytes() == ours.read_bytes():
             copy.unlink()
 

@@ -224,7 +224,7 @@ def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> di
 def request_join(
     url: str, authority: str, token: str, request: dict[str, Any], say: Say | None = None
 ) -> dict[str, Any]:
-    """The cluster's response to a request to join. Raises Refusal."""
+    """Send the join request, and return the cluster's response. Raises Refusal."""
     try:
         return post_join_request(url, authority, token, request, say)
     except Unauthorized:

@@ -87,7 +87,7 @@ def own_applied_index(config: Config, record: Record) -> int:
 
 
 def recover_store(config: Config) -> str:
-    """Make the store a new group, and return its id. Raises Refusal, OSError."""
+    """Turn this master's store into a new single-member group, and return the group's id. Raises Refusal, OSError."""
     from knarr import _core
 
     member = config.paths.store / "member"

@@ -47,7 +47,7 @@ MASTER_FIELDS = (
 
 
 def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str, Any], say: Say) -> None:
-    """Raises Refusal if the host belongs to another cluster, or works in another role or under another name."""
+    """Start a host that has joined before. Raises Refusal if its cluster, role or name conflicts with the request."""
     try:
         authority = fetch_pinned_ca(cluster.url, cluster.ca_hash)
     except Refusal:
@@ -112,7 +112,7 @@ def saved_ca_bundle(known: Config) -> str:
 
 
 def local_failure(known: Config) -> str:
-    """Why this host's own files keep it from starting; "" if they do not."""
+    """Describe the problem in this host's files that prevents a start; "" if there is none."""
     problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
     return problem.message if problem else ""
 

@@ -41,7 +41,7 @@ from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
 
-# A restored store continues at a revision that the lost one cannot have reached.
+# A restore skips this many revisions, so that it reuses none of the lost store's.
 SKIPPED_REVISIONS = 10**9
 SKIPPED_REVISIONS_PER_SECOND = 100_000
 

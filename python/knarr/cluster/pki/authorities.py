@@ -71,7 +71,7 @@ def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
 
 
 def extend_validity(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
-    """A CA with the same name and key that is also valid now. All that the earlier one signed stays valid."""
+    """Reissue a CA with the same name and key so that it is valid now. Certificates that it signed stay valid."""
     now = datetime.datetime.now(datetime.UTC)
     if authority.not_valid_before_utc <= now < authority.not_valid_after_utc:
         return authority

@@ -63,7 +63,7 @@ class MissedKeyError(Exception):
 
 
 def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rotation:
-    """A new rotation of a master's present keys. Raises Refusal."""
+    """Begin a rotation of `keys`, and return the state of its first stage. Raises Refusal."""
     old_key, secrets = read_key(pki / "ca.key"), {}
     bundle = (pki / "ca.crt").read_text()
     if before is not None:  # this master may not have followed its last stage yet
@@ -150,7 +150,7 @@ def sign_state(pki: Path, state: Rotation) -> str:
 
 
 def verify_state(pki: Path, document: str) -> Rotation:
-    """The state in a document that a CA of this host, or a successor of one, has signed. Raises ValueError."""
+    """Parse a rotation document, and verify that a trusted CA or its successor signed it. Raises ValueError."""
     state, fields = parse(document), json.loads(document)
     with suppress(KeyError, TypeError, AttributeError):
         trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
@@ -227,7 +227,7 @@ def trusted_ca_bundle(pki: Path, state: Rotation) -> str:
 
 
 def _unseal(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
-    """The new private keys by file. Empty once the CA's key is the new one."""
+    """Decrypt the new private keys, by file name. Returns nothing once the CA's key has been replaced."""
     sealed = base64.b64decode(state.sealed)
     with suppress(InvalidTag):
         if sealed:

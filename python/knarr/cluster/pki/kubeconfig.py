@@ -40,13 +40,13 @@ def forwarder_lines(config: Config) -> str:
 
 
 def write_role(config: Config, role: str, server: str) -> None:
-    """A kubeconfig that refers to certificate files, so that renewed ones are used."""
+    """Write a role's kubeconfig. It refers to the certificate files, so that renewals take effect."""
     files = f"client-certificate: pki/{role}.crt\n    client-key: pki/{role}.key"
     write_text(config.paths.kubeconfig(role), render(server, "certificate-authority: pki/ca.crt", role, files))
 
 
 def write_embedded(config: Config, path: Path, server: str) -> None:
-    """The administrator's kubeconfig with embedded certificates, so that it can be copied alone."""
+    """Write the administrator's kubeconfig with embedded certificates, so that it can be copied to other hosts."""
 
     def embedded(name: str) -> str:
         return base64.b64encode((config.paths.pki / name).read_bytes()).decode()

@@ -30,7 +30,7 @@ TRUSTED, SIGNING, RENEWED, RETIRED = STAGES = ("trusted", "signing", "renewed", 
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs."""
+    """A key rotation's state. Keys and CAs are PEM; the first of `authorities` and of `token_keys` signs."""
 
     serial: int  # Grows with each stage.
     stage: str
@@ -51,7 +51,7 @@ class Rotation:
 
 
 def parse(document: str) -> Rotation:
-    """The state in a document, whether its signature is valid or not. Raises ValueError."""
+    """Parse a rotation document without verifying its signature. Raises ValueError."""
     try:
         fields = json.loads(json.loads(document)["state"])
         return Rotation(**{name: fields[name] for name in Rotation.__slots__})

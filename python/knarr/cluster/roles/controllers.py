@@ -61,6 +61,6 @@ def run_for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
 
 
 async def _await_new_serial(config: Config, serial: int) -> None:
-    """Return when this master's server has loaded another state."""
+    """Wait until this master's server has loaded a rotation state with a different serial."""
     while key_followers.loaded_serial(config, "server") == serial:  # noqa: ASYNC110 - another process writes it
         await asyncio.sleep(key_followers.POLL_SECONDS)

@@ -35,7 +35,7 @@ def _serial_path(config: Config, role: str) -> Path:
 
 
 def loaded_serial(config: Config, role: str) -> int:
-    """The serial that a process of this master has loaded; 0 if none."""
+    """The serial of the rotation state that a role's process has loaded; 0 if none."""
     try:
         return int(_serial_path(config, role).read_text())
     except (FileNotFoundError, ValueError):
@@ -48,7 +48,7 @@ def mark_loaded(config: Config, role: str, serial: int) -> None:
 
 
 def apply_document(config: Config, document: str) -> None:
-    """Bring this host's files in line with the cluster's document. Raises Refusal."""
+    """Update this host's keys and certificates from a rotation document. Raises Refusal."""
     from knarr.cluster.pki import host_certificates, keyring
 
     with lock_directory(config.paths.data_dir):
@@ -94,7 +94,7 @@ class ServerFollower:
         self.raise_if_missed()
 
     def start(self, stop: threading.Event) -> None:
-        """Follow until `stop`, which is also set if this master must not serve."""
+        """Start the thread that follows key rotations until `stop`. It sets `stop` if this master must not serve."""
 
         def run() -> None:
             while not stop.wait(POLL_SECONDS):

@@ -28,7 +28,7 @@ def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
 
 
 async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
-    """Raises ValueError for a wrong configuration."""
+    """Run the scheduler while it holds the Lease. Raises ValueError for an invalid configuration."""
     client = HttpClient(connect(kubeconfig), user_agent="knarr-scheduler")
     scheduler = create_with_config(configuration, lambda text: RemoteScheduler(client.transport, text))
     stop = stop_on_signals()

@@ -30,7 +30,7 @@ from knarr.errors import OpenError
 
 # How often the certificate files are checked.
 POLL_SECONDS = 10
-# After a start, the Node is labelled as soon as the agent has registered it.
+# How often a starting server looks for its Node, to label it soon after the agent registers it.
 REGISTRATION_POLL_SECONDS = 0.05
 REGISTRATION_SECONDS_MAX = 60
 log = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from knarr.files import kube_file
 from knarr.files.kube_file import KubeFile, OneOf, Required, Steps
 
 POD_SECURITY: Final = "PodSecurity"
-# These always run, but not as declared plugins.
+# Admission plugins that always run, because they are built into the server.
 _BUILT_IN: Final = (
     "CertificateApproval",
     "CertificateSigning",

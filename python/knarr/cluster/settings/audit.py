@@ -62,7 +62,7 @@ def options(config: Config) -> AuditOptions | None:
         return None
     files, log = security.contents(config), None
     if config.audit_log_path:
-        # As in kube-apiserver, 0 is the default.
+        # As in kube-apiserver, a size of 0 selects the default.
         size = (config.audit_log_maxsize or DEFAULTS["audit_log_maxsize"]) << 20
         log = LogFile(Path(config.audit_log_path), size, config.audit_log_maxbackup, config.audit_log_maxage)
     return AuditOptions(files["audit_policy_file"], log, files.get("audit_webhook_config_file", ""))

@@ -51,7 +51,7 @@ class S3Access:
 
 
 def is_url(location: str | None) -> bool:
-    """True for any scheme, so that a URL is never taken for a relative path."""
+    """Whether a location is a URL. Any scheme counts, so that a URL is never mistaken for a relative path."""
     return re.match(r"[A-Za-z][A-Za-z0-9+]*://", location or "") is not None
 
 
@@ -117,7 +117,7 @@ def load_access(values: Mapping[str, Any]) -> S3Access:
 
 
 def _read_keys(path: str) -> list[str]:
-    """The keys of the profile `default`, or of the only profile."""
+    """Read the access keys from a credentials file: from the profile `default`, or from its only profile."""
     import configparser
 
     flag, parser = "--snapshot-s3-credentials", configparser.ConfigParser(interpolation=None)

@@ -45,7 +45,7 @@ def directory(config: Config) -> Path:
 
 
 def bucket_prefix(config: Config) -> backup_s3_settings.Url | None:
-    """Where backups go, if that is S3. Raises Refusal."""
+    """The S3 URL that backups are uploaded to; None for a local directory. Raises Refusal."""
     location = config.snapshot_dir or ""
     return backup_s3_settings.parse(location) if backup_s3_settings.is_url(location) else None
 

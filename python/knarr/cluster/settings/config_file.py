@@ -112,7 +112,7 @@ def add_entry(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode
 
 
 def documented_key(key: str) -> str:
-    """How the manual writes the key of a flag."""
+    """Spell a key as the manual does: `logs-NAME` becomes `logs.NAME`."""
     return re.sub(f"^{SECTION}-", f"{SECTION}.", key)
 
 
@@ -166,7 +166,7 @@ def nearest_key(key: str, cutoff: float = 0.7) -> str | None:
 
 
 def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
-    """The value that the flag would have. Relative paths start from `directory`."""
+    """Convert a YAML node to a setting's value. Relative paths start from `directory`."""
     if setting.type == "list":
         return tuple(parse_items(setting, node))
     if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):

@@ -15,7 +15,7 @@ from knarr.cluster.settings import node_settings, parsing, registration
 from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
 from knarr.kits.log_format import LEVELS
 
-FORMAT = 1  # Raise it when an older release could not work with the data directory.
+FORMAT = 1  # The data directory's format version. Raise it when older releases cannot use the directory.
 NODE_PREFIX = 24
 
 DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")
@@ -331,7 +331,7 @@ class Config:
     )
 
     # knarr sets the remaining fields itself.
-    role: str = "master"  # Or "node".
+    role: str = "master"  # Either "master" or "node".
     join: str = ""  # The ADDRESS:PORT that this host joined through.
     store_cluster: str = ""  # The cluster's id in etcd.
     # Each item is the JSON of [field, path, content], as read at the last start.

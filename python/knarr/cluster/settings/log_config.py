@@ -10,7 +10,7 @@ from knarr.cluster.settings.parsing import parse_log_age
 from knarr.logs.settings import LogEndpoint, LogSettings
 
 NONE = "none"
-"""Removes the store or all receivers, also those that a host got when it joined."""
+"""This value disables the log store or all receivers, including those inherited at the join."""
 RECEIVERS_MAX = 8
 HINTS = {
     "logs-store": "use the URL of a VictoriaLogs, such as https://logs.example.com:9428",

@@ -22,7 +22,7 @@ _LABEL = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}")
 
 
 def parse_reserved(items: Iterable[str]) -> dict[str, str]:
-    """RESOURCE=QUANTITY as quantities by resource. Raises Refusal."""
+    """Parse RESOURCE=QUANTITY items into quantities by resource. Raises Refusal."""
     found = parse_pairs("--system-reserved", items, "=", RESOURCES)
     for name, amount in found.items():
         if not is_quantity(amount, fractional=name == "cpu"):
@@ -34,7 +34,7 @@ def parse_reserved(items: Iterable[str]) -> dict[str, str]:
 
 
 def parse_thresholds(items: Iterable[str]) -> dict[str, str]:
-    """SIGNAL<AMOUNT as quantities or percentages by signal. Raises Refusal."""
+    """Parse SIGNAL<AMOUNT items into quantities or percentages by signal. Raises Refusal."""
     found = parse_pairs("--eviction-hard", items, "<", SIGNALS)
     for name, amount in found.items():
         if not is_quantity(amount) and not re.fullmatch(r"[0-9]{1,2}(\.[0-9]+)?%", amount):
@@ -46,7 +46,7 @@ def parse_thresholds(items: Iterable[str]) -> dict[str, str]:
 
 
 def parse_stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) -> dict[str, list[tuple[str, int]]]:
-    """DOMAIN=ADDRESS[:PORT] as the servers of each domain, in order. Raises Refusal."""
+    """Parse DOMAIN=ADDRESS[:PORT] items into each domain's ordered list of servers. Raises Refusal."""
     found: dict[str, list[tuple[str, int]]] = {}
     for item in items:
         name, _, text = (part.strip() for part in item.partition("="))

@@ -26,7 +26,7 @@ OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 
 
 def parse_labels(given: Iterable[str]) -> dict[str, str]:
-    """KEY=VALUE as a Node's labels. Raises Refusal."""
+    """Parse KEY=VALUE items into a Node's labels. Raises Refusal."""
     found = {}
     for text in given:
         key, equals, value = text.partition("=")
@@ -44,7 +44,7 @@ def parse_labels(given: Iterable[str]) -> dict[str, str]:
 
 
 def parse_taints(given: Iterable[str]) -> list[dict[str, str]]:
-    """KEY[=VALUE]:EFFECT as a Node's taints. Raises Refusal."""
+    """Parse KEY[=VALUE]:EFFECT items into a Node's taints. Raises Refusal."""
     found = []
     for text in given:
         pair, _, effect = text.rpartition(":")

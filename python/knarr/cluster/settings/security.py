@@ -46,7 +46,7 @@ def load_security_files(config: Config, say: Callable[[str], None]) -> Config:
 
 
 def contents(config: Config) -> dict[str, str]:
-    """What the files contained at the last start, by field. Raises Refusal."""
+    """The contents of the security settings' files as read at the last start, by field. Raises Refusal."""
     saved = config.file_contents()
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _file_paths(config).items()}
 

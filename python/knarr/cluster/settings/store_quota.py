@@ -12,7 +12,7 @@ MIB: Final = 1 << 20
 DEFAULT_BYTES_MIN: Final = 64 * MIB
 DEFAULT_BYTES_MAX: Final = 8192 * MIB
 BASE_MEMORY_BYTES: Final = 512 * MIB
-"""What a master's processes and caches need besides the store."""
+"""The memory that a master's processes and caches need, not counting the store."""
 MEMORY_PER_BYTE: Final = 4
 """Memory per byte of quota: reserve, Events and history add a quarter each, and verifying a backup loads a copy."""
 NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
@@ -43,7 +43,7 @@ def lines(cluster: Mapping[str, Any]) -> list[str]:
 
 
 def problem(cluster: Mapping[str, Any]) -> Refusal | None:
-    """Reports a full store."""
+    """The error that `knarr status` shows if the store is full; otherwise None."""
     quota = cluster.get("quota")
     if not quota or quota["used_bytes"] < quota["quota_bytes"]:
         return None

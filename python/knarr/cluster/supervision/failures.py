@@ -16,7 +16,7 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
 
 UP = "up"
-TAIL_BYTES = 1 << 16  # This is longer than a backtrace.
+TAIL_BYTES = 1 << 16  # How much of a log's end is read. It must exceed a backtrace.
 # Rust prints these lines after the message of a panic or a failed allocation.
 BACKTRACE = re.compile(r"note: .*RUST_BACKTRACE|stack backtrace:|skipping backtrace printing|\s+\d+: |\s+at \S|\s*$")
 

@@ -27,7 +27,7 @@ def command() -> list[str]:
 
 
 def read_state(config: Config) -> dict[str, Any]:
-    """The state file of the running or last supervisor; empty if that stopped properly."""
+    """Read the supervisor's state file; empty if the last supervisor stopped cleanly."""
     try:
         state = json.loads(config.paths.state.read_bytes())
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):

@@ -118,7 +118,7 @@ class Supervisor:
             self.stop()
 
     def take_lock(self) -> None:
-        """Allow only one supervisor per data directory."""
+        """Lock the data directory, so that only one supervisor uses it."""
         self.lock = try_lock(self.config)
         if self.lock is None:
             raise already_running_error(self.config)
@@ -455,7 +455,7 @@ class Supervisor:
             self.lock = None
 
     def stop_roles(self) -> None:
-        """Stop the server last, because the others still send it requests while they stop."""
+        """Stop all roles. The server is last, because the others send it requests while they stop."""
         for name, role in reversed(self.roles.items()):
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])
@@ -502,7 +502,7 @@ class Supervisor:
         except OSError as cause:
             if not self.announced:
                 raise
-            # the processes continue; those that are not in the file are found by their command line
+            # Keep running: processes that are missing from the file can be found by their command line.
             log.warning("state.json cannot be written", extra={"error": str(cause)})
 
 

@@ -34,7 +34,7 @@ def render(program: Sequence[str], data_dir: str) -> str:
 
 
 def save_proxies(data_dir: str) -> None:
-    """Hand this process's proxy variables to the unit. Without any, the saved ones stay, because sudo drops them."""
+    """Save this process's proxy variables for the unit. If it has none, as under sudo, keep the saved ones."""
     lines = [f"{name}={_quoted(os.environ[name])}\n" for name in PROXY_VARIABLES if name in os.environ]
     if lines:
         write_private(Path(data_dir) / "proxy.env", os.fsencode("".join(lines)))

@@ -50,7 +50,7 @@ class Token(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Namespace."""
+    """Update the signatures in cluster-info. The key is the `/name` of a Namespace."""
     if key not in ("/kube-system", f"/{_NAMESPACE}"):
         return Plan()
     tokens = [
@@ -81,7 +81,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _parse_signing_token(row: Secret, now: datetime) -> Token | None:
-    """None unless the Secret is a valid token that may sign."""
+    """Parse a Secret as a bootstrap token; None if it is invalid or may not sign."""
     try:
         id, secret, signs, expiration = (
             base64.b64decode(value or "").decode() for value in (row.id, row.secret, row.signs, row.expiration)

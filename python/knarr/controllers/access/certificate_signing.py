@@ -39,7 +39,7 @@ class Request(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a CertificateSigningRequest."""
+    """Approve, sign or delete the CertificateSigningRequest with the key `/name`."""
     plan = Plan()
     csr = views[Request].get("", split(key)[1])
     if csr is None:
@@ -69,7 +69,7 @@ def _awaits_signature(csr: Request) -> bool:
 
 
 def _sign(csr: Request, authority: str, signing_key: str, now: datetime) -> Object:
-    """The new status: a certificate, or the condition Failed."""
+    """Sign a request, and return its new status: the certificate, or a Failed condition."""
     from knarr.controllers.access._certificates import signers
 
     try:

@@ -22,7 +22,7 @@ class ClusterRole(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a ClusterRole."""
+    """Update the aggregated rules of the ClusterRole with the key `/name`."""
     plan = Plan()
     role = views[ClusterRole].get(*split(key))
     if role is None or not role.aggregation:

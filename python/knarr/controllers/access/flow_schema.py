@@ -24,7 +24,7 @@ class FlowSchema(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a FlowSchema."""
+    """Report whether a FlowSchema's priority level exists. The key is the schema's `/name`."""
     plan = Plan()
     schema = views[FlowSchema].get(*split(key))
     if schema is None:

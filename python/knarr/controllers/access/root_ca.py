@@ -36,7 +36,7 @@ class ConfigMap(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Namespace."""
+    """Create or update kube-root-ca.crt in the Namespace with the key `/name`."""
     plan = Plan()
     ca = views.settings.get("root_ca")
     namespace = views[Namespace].get("", split(key)[1])

@@ -18,7 +18,7 @@ class Namespace(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Namespace."""
+    """Create the default ServiceAccount in the Namespace with the key `/name`."""
     plan = Plan()
     namespace = views[Namespace].get("", split(key)[1])
     if namespace is None or namespace.phase == "Terminating":

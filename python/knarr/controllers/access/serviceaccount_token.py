@@ -43,7 +43,7 @@ class ServiceAccount(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Namespace."""
+    """Fill or delete the token Secrets in the Namespace with the key `/name`."""
     plan = Plan()
     namespace = split(key)[1]
     secrets = [each for each in views[Secret].with_field("type", TYPE) if each.namespace == namespace and each.account]

@@ -41,7 +41,7 @@ class GraphNode(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the uid of an object that some view has known."""
+    """Collect the garbage of one existing or deleted object. The key is its uid."""
     plan = Plan()
     node = _find_by_uid(views, key)
     if node is None:
@@ -92,7 +92,7 @@ def _check_owners(views: Views, plan: Plan, node: GraphNode, gone: str = "") -> 
             plan.requeue_after = _RECHECK_SECONDS
             if not views.catalog.complete:
                 return
-            # The kind is not served (any more, or yet), so nothing is deleted because of it.
+            # Keep the object, because its owner cannot be checked while the owner's kind is not served.
             plan.report.append(f"owner kind {owner.get('kind')} is not served")
             existing.append(owner)
             continue
@@ -212,7 +212,7 @@ def _remove_finalizer(node: GraphNode, finalizer: str) -> Write:
 
 
 def _patch_metadata(node: GraphNode, group: int, **fields: object) -> Write:
-    """A merge patch, which works for every kind. It replaces whole lists, so it is conditional on the revision."""
+    """Build a merge patch of the metadata. It replaces whole lists, so it is conditional on the revision."""
     resource, row = node
     return patch_object(resource, row, {"metadata": fields}, revision=row.revision, missing_ok=True, group=group)
 

@@ -41,7 +41,7 @@ class Definition(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Namespace."""
+    """Delete the contents of a terminating Namespace, then finalize it. The key is its `/name`."""
     plan = Plan()
     found = views[Namespace].get("", split(key)[1])
     if found is None or found.deleted is None or "kubernetes" not in (found.finalizers or []):

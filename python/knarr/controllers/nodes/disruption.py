@@ -48,7 +48,7 @@ class Pod(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a PodDisruptionBudget."""
+    """Update the status of the PodDisruptionBudget with the key `namespace/name`."""
     plan = Plan()
     budget = views[Budget].get(*split(key))
     if budget is None:

@@ -100,7 +100,7 @@ class Pod(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Node."""
+    """Check a Node's heartbeat, and update its conditions, taints and pods. The key is its `/name`."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     health: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})

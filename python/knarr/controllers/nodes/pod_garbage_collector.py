@@ -73,7 +73,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
-    """The pods beyond the limit. Deleting them cuts the largest namespaces to the same size."""
+    """Choose the finished pods to delete to meet `limit`, from the namespaces that have the most."""
     finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace), reverse=True)
     ranks: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
     ranked = [(next(ranks[pod.namespace]), pod) for pod in finished]

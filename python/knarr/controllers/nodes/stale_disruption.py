@@ -31,7 +31,7 @@ class Pod(DisruptablePod):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Pod."""
+    """Reset a stale DisruptionTarget condition of the Pod with the key `namespace/name`."""
     pod = views[Pod].get(*split(key))
     if pod is None or pod.disrupted != "True" or pod.reason == _KUBELET_REASON:
         return Plan()

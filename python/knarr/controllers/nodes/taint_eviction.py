@@ -40,7 +40,7 @@ class Pod(DisruptablePod):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Node."""
+    """Evict the pods that do not tolerate a Node's NoExecute taints. The key is its `/name`."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]

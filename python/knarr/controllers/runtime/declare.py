@@ -119,7 +119,7 @@ class Lens(Protocol[R]):
 
 
 class Counts(Protocol[R]):
-    """How many objects of one controller are in the same group (knarr._core.Counts)."""
+    """Counts an owner's objects, grouped by the values of the declared fields (knarr._core.Counts)."""
 
     def of(self, uid: str, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]: ...
 
@@ -297,7 +297,7 @@ def union(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], 
 
 
 def bind(controller: Controller, views: Mapping[Resource, View], settings: Mapping[str, Any] | None = None) -> Views:
-    """The lenses and counts of a controller over shared views."""
+    """Build a controller's `Views` on top of the shared views."""
     lenses: dict[type[Any], Any] = {}
     for watch in controller.watches:
         view = views[watch.resource]

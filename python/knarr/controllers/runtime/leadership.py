@@ -67,7 +67,7 @@ class Leadership:
 
 
 async def _wait_for_revision(sources: Collection[Source], revision: int) -> bool:
-    """Whether all views reach a revision in time."""
+    """Wait until all views have reached `revision`. Returns False after a timeout."""
     deadline = time.monotonic() + _CATCH_UP_SECONDS
     while any(source.view.revision() < revision for source in sources):
         if time.monotonic() > deadline:

@@ -59,7 +59,7 @@ class RunConfig:
 
 
 def run(config: RunConfig) -> None:
-    """Blocks until SIGTERM or SIGINT. Raises LostLease, OSError, ConfigError."""
+    """Run the controllers until SIGTERM or SIGINT. Raises LostLease, OSError, ConfigError."""
     _run(serve(config))
 
 

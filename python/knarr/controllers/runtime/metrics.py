@@ -68,7 +68,7 @@ class Metrics:
         return self._queues.setdefault(controller, QueueMetrics(lambda wait: self._waits.observe(wait, controller)))
 
     def render(self) -> str:
-        """In Prometheus' text format, with the requests of this process."""
+        """Render the controllers' metrics and this process's request metrics in Prometheus' text format."""
         families = []
         for field in fields(Counters):
             samples = [Sample({"controller": name}, getattr(each, field.name)) for name, each in self._counters.items()]

@@ -30,7 +30,7 @@ def controller_reference(resource: Resource, name: str, uid: str) -> Object:
 
 
 def adopt(resource: Resource, namespace: str, name: str, uid: str, owner: Object) -> Write:
-    """Make an owner the controller of an object that has none. Refused if it is a different object by now."""
+    """Build the patch that makes `owner` the controller of an orphan. It fails if the orphan's uid has changed."""
     body = {"metadata": {"ownerReferences": [owner]}}
     return Write("patch", resource, namespace, name, body, patch_type="strategic", uid=uid)
 

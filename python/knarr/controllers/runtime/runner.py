@@ -53,7 +53,7 @@ _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot star
 _REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
 _TIME_SLICE: Final = 0.005  # seconds after which a worker lets the other tasks run
-_REJECTION_CODES: Final = (400, 413, 422)  # the codes for a write whose content is at fault
+_REJECTION_CODES: Final = (400, 413, 422)  # These HTTP codes mean that a write's content was rejected.
 _REQUEUE_MIN: Final = 1.0  # The minimum `requeue_after` of a failed plan, in seconds.
 _PERSISTENT_BACKOFF: Final = 0.5  # once the back-off reaches this many seconds, a rejection is not just a race
 
@@ -102,7 +102,7 @@ class Runner:
         self._debounced_until: dict[str, float] = {}
 
     def connect(self, source: Source, subscription: int, wakes: Wakes) -> None:
-        """Let a subscription of a source fill the queue, until `leave`."""
+        """Queue the keys that a source's subscription reports, until `leave` is called."""
         self._subscriptions.append((source, subscription))
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
@@ -164,7 +164,7 @@ class Runner:
                 self.queue.add(key)
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run the controller's workers until cancelled."""
         self._enqueue_keys(list(self.controller.initial))
         try:
             async with asyncio.TaskGroup() as group:
@@ -425,7 +425,7 @@ async def _await_plan(result: object) -> Plan:
 
 
 def _prune_timestamps(times: dict[str, float], after: float) -> dict[str, float]:
-    """Drop the times up to `after`, once there are many."""
+    """Drop the timestamps up to `after` once the table has reached _PRUNE_THRESHOLD entries."""
     return times if len(times) < _PRUNE_THRESHOLD else {key: at for key, at in times.items() if at > after}
 
 

@@ -67,7 +67,7 @@ class Shares:
         pause.until = max(pause.until, now + seconds - FREE_SECONDS)
 
     async def wait(self, namespace: str) -> None:
-        """Returns when the namespace may reconcile one key."""
+        """Wait until the namespace's pause is over, so that it may reconcile one key."""
         pause, now = self._pauses.get(namespace), asyncio.get_running_loop().time
         if pause is None or pause.until <= now():
             return

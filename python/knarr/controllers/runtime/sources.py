@@ -29,7 +29,7 @@ _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garb
 _UNWATCHED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
-_LARGE_OBJECTS_PAGE: Final = 50  # each has up to 1 MiB, and a page must fit into a small master's memory
+_LARGE_OBJECTS_PAGE: Final = 50  # The page size for objects of up to 1 MiB, to fit a small master's memory.
 _RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
 
 Reader = Callable[[list[str]], None]

@@ -37,7 +37,7 @@ def write_to_step(write: Write) -> Step:
 
 
 def _with_preconditions(write: Write) -> Any:
-    """A patch that is refused if the object was replaced or is newer."""
+    """Return a write's patch with its uid and revision added as preconditions."""
     if not isinstance(write.body, dict) or not (write.uid or write.revision):
         return write.body
     metadata = dict(write.body.get("metadata") or {})

@@ -21,7 +21,7 @@ class Wakes:
 
 @dataclass(frozen=True, slots=True)
 class Itself(Wakes):
-    """The object's own key."""
+    """Wakes the changed object's own key."""
 
     # A path and a text. Only objects whose JSON at that path contains the text wake their key.
     containing: tuple[str, str] | None = field(default=None, kw_only=True)
@@ -29,33 +29,33 @@ class Itself(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class ItsNamespace(Wakes):
-    """The key of its namespace: `/its-namespace`."""
+    """Wakes the key of the changed object's namespace: `/NAMESPACE`."""
 
 
 @dataclass(frozen=True, slots=True)
 class ItsController(Wakes):
-    """Its controller, if that is of this kind."""
+    """Wakes the changed object's controlling owner, if the owner is of this kind."""
 
     kind: str
 
 
 @dataclass(frozen=True, slots=True)
 class NamedByLabel(Wakes):
-    """The object in the same namespace whose name is the value of a label."""
+    """Wakes the object in the same namespace that a label of the changed object names."""
 
     label: str
 
 
 @dataclass(frozen=True, slots=True)
 class NamedByField(Wakes):
-    """The cluster-scoped object whose name is in a field: `/node-1` from `spec.nodeName`."""
+    """Wakes the cluster-scoped object that a field names, such as `/node-1` for `spec.nodeName`."""
 
     path: str
 
 
 @dataclass(frozen=True, slots=True)
 class SelectedBy(Wakes):
-    """The objects of another row class in its namespace whose selector, at `path`, matches its labels."""
+    """Wakes the `row` objects in the same namespace whose selector at `path` matches the changed object."""
 
     row: type[Any]
     path: str
@@ -65,7 +65,7 @@ class SelectedBy(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class Every(Wakes):
-    """All objects of a row class, for rare changes that affect all of them."""
+    """Wakes all objects of a row class, for rare changes that affect all of them."""
 
     row: type[Any]
     with_field: tuple[str, str] | None = None  # A path and a value. Only objects with that value are woken.

@@ -45,7 +45,7 @@ class Slice(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a Node. The garbage collector deletes the slice of a deleted Node."""
+    """Sync the DNS EndpointSlice of the Node with the key `/name`. A deleted Node's slice is garbage-collected."""
     node = views[Node].get("", split(key)[1])
     if node is None:
         return Plan()

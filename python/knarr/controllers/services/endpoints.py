@@ -41,13 +41,13 @@ class Endpoints(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Service."""
+    """Sync the Endpoints of the Service with the key `namespace/name`."""
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)
     found = views[Endpoints].get(namespace, name)
     if service is None:
-        # Only objects of this controller; Endpoints of others (leader election, operators) do not have this label.
+        # Delete only Endpoints with this controller's label, not those of leader elections or operators.
         if found is not None and (found.labels or {}).get(_MANAGED_BY) == _MANAGER:
             plan.writes.append(Write("delete", ENDPOINTS, namespace, name, uid=found.uid, missing_ok=True))
         return plan

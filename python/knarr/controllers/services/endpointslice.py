@@ -55,7 +55,7 @@ class Slice(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Service."""
+    """Sync the EndpointSlices of the Service with the key `namespace/name`."""
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)

@@ -57,7 +57,7 @@ class _DesiredSlice(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of the Endpoints, and of the Service."""
+    """Mirror the Endpoints with the key `namespace/name` to EndpointSlices."""
     plan = Plan()
     namespace, name = split(key)
     source = views[Endpoints].get(namespace, name)

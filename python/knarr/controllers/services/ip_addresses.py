@@ -32,7 +32,7 @@ class Address(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is `/` and a Service's clusterIP, which may also be "None"."""
+    """Sync the IPAddress of a clusterIP. The key is `/` and that address, which may be "None"."""
     plan, address = Plan(), split(key)[1]
     found = views[Address].get("", address)
     holder = next(iter(views[Service].with_field("spec.clusterIP", address)), None) if _is_address(address) else None

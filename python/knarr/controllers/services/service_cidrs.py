@@ -34,7 +34,7 @@ class Range(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a ServiceCIDR."""
+    """Update the Ready condition and the finalizer of the ServiceCIDR with the key `/name`."""
     plan = Plan()
     found = views[Range].get("", split(key)[1])
     if found is None:
@@ -74,7 +74,7 @@ def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, mes
 
 
 def _has_dependent_addresses(views: Views, found: Range) -> bool:
-    """Whether an address is in this range and in no other."""
+    """Whether any allocated address is covered only by this ServiceCIDR."""
     ranges = _networks(found)
     others = [network for one in views[Range].all() if one.uid != found.uid for network in _networks(one)]
     if all(any(_contains(other, network) for other in others) for network in ranges):

@@ -88,7 +88,7 @@ class Slice(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Service."""
+    """Update the load balancer status of the Service with the key `namespace/name`."""
     plan = Plan()
     service = views[Service].get(*split(key))
     if service is None or not service.is_managed:

@@ -81,7 +81,7 @@ class Volume(StorageRow):
 
     @property
     def affinity(self) -> Object:
-        """The nodes that can access it, as terms of a node affinity; empty: all nodes."""
+        """The node affinity of this volume; empty if all nodes can access it."""
         required = (self.get("nodeAffinity") or {}).get("required")
         if not required:
             return {}
@@ -108,7 +108,7 @@ class StorageClass(ObjectRow):
 
     @property
     def waits_for_consumer(self) -> bool:
-        """A claim gets its volume only after a pod that uses it has a node."""
+        """Whether this class delays binding until a pod that uses the claim is scheduled."""
         return self.binding == "WaitForFirstConsumer"
 
 
@@ -126,12 +126,12 @@ def controller_uid(owners: list[Object] | None) -> str:
 
 
 def require_claim_gone(volume: Volume) -> Write:
-    """Stops a plan if the server still has the volume's claim. The view of claims may be behind that of volumes."""
+    """Build a check that fails the plan if the volume's claim still exists, because the view may be stale."""
     return Write("absent", PERSISTENT_VOLUME_CLAIMS, *volume.claim_key, uid=volume.claim_uid, missing_ok=True)
 
 
 def require_claim_unchanged(claim: Claim) -> Write:
-    """Stops a plan if the claim has changed or is gone."""
+    """Build an empty patch that fails the plan if the claim has changed or is gone."""
     return patch_claim(claim, {})
 
 

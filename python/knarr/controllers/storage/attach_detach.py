@@ -91,7 +91,7 @@ class DesiredAttachment:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is /name of a node, or namespace/name of a claim, which may be bound later than its pods."""
+    """Attach and detach volumes. The key is a node's `/name`, or the `namespace/name` of a claim that binds late."""
     plan = Plan()
     namespace, name = split(key)
     if namespace:

@@ -57,7 +57,7 @@ _RETRY_SECONDS: Final = 5.0
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a claim, or /name of a volume."""
+    """Sync the binding of a claim (key `namespace/name`) or of a volume (key `/name`)."""
     binder = _Binder(views, now)
     namespace, name = split(key)
     if namespace:
@@ -68,7 +68,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 class _Binder:
-    """Builds one plan."""
+    """Collects the writes and events of one reconcile of the volume binder."""
 
     def __init__(self, views: Views, now: datetime) -> None:
         self.plan = Plan()
@@ -170,7 +170,7 @@ class _Binder:
             self._bind(claim, volume)
 
     def _provision(self, claim: Claim) -> None:
-        """No volume fits: record who will create one, or what the claim waits for."""
+        """Request a new volume for a claim that no volume fits, or report what the claim waits for."""
         found = self._views[StorageClass].get("", claim.storage_class)
         if not claim.specifies_class and (default := _default_class(self._views)) is not None:
             self.plan.writes.append(patch_claim(claim, {"spec": {"storageClassName": default.name}}))
@@ -276,7 +276,7 @@ class _Binder:
 
 
 def _may_bind(claim: Claim, volume: Volume) -> bool:
-    """A terminating claim may bind only its reserved volume, because any other would be released at once."""
+    """Whether a claim may bind a volume. A terminating claim gets only its reserved one; others would be released."""
     return claim.deleted is None or volume.claim_uid == claim.uid
 
 

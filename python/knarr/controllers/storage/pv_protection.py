@@ -21,7 +21,7 @@ class Volume(FinalizerRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a volume."""
+    """Add or remove the protection finalizer of the PersistentVolume with the key `/name`."""
     volume = views[Volume].get(*split(key))
     if volume is None:
         return Plan()

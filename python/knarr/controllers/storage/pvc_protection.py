@@ -31,7 +31,7 @@ class Pod(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is /namespace. Its claims are handled together, so that they share one list of pods."""
+    """Sync the protection finalizers of all claims in a namespace, with one list of pods. The key is `/namespace`."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]

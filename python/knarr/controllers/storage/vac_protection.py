@@ -36,7 +36,7 @@ class Volume(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `/name` of a class."""
+    """Add or remove the protection finalizer of the VolumeAttributesClass with the key `/name`."""
     found = views[AttributesClass].get(*split(key))
     if found is None:
         return Plan()

@@ -9,7 +9,7 @@ _DIGITS_MAX: Final = len(str(NUMBER_MAX))
 
 
 def parse_number(text: str | None, default: int = 0) -> int:
-    """A decimal number without a sign that fits into an int64, or the default."""
+    """Parse an unsigned decimal that fits into an int64. Any other text gives `default`."""
     if not text or len(text) > _DIGITS_MAX or not text.isascii() or not text.isdigit():
         return default
     return int(text) if int(text) <= NUMBER_MAX else default

@@ -131,7 +131,7 @@ class Replicas:
         )
 
     def reconcile(self, views: Views, key: str, now: datetime) -> Plan:
-        """The key is the `namespace/name` of an owner."""
+        """Sync the pods and status of the ReplicaSet or ReplicationController with the key `namespace/name`."""
         plan = Plan()
         found = views[Owner].get(*split(key))
         if found is None:
@@ -181,7 +181,7 @@ def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
 
 
 def _scale_pods(state: _ReconcileState, active: int) -> None:
-    """Writes that create or delete pods until the number is right. If one fails, the status says so."""
+    """Plan the pod creations or deletions that reach the desired count. Failures are reported in the status."""
     plan, found = state.plan, state.found
     wanted = 1 if found.replicas is None else found.replicas
     missing = wanted - active

@@ -23,7 +23,7 @@ from knarr.controllers.runtime.objects import adopt, controller_reference, safe_
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
 
-_PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
+_PREFIX_MAX: Final = 223  # The maximum length of the owner's name within a revision's name.
 
 
 class Revision(ObjectRow):
@@ -64,7 +64,7 @@ class RevisionOwner(ObjectRow):
 
 @dataclass(frozen=True, slots=True)
 class LatestRevision:
-    """The revision of a set's template."""
+    """The ControllerRevision of a StatefulSet's or DaemonSet's current template."""
 
     name: str
     hash: str  # The suffix of its name.

@@ -83,7 +83,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a CronJob."""
+    """Start the due Job, and delete old ones, of the CronJob with the key `namespace/name`."""
     plan = Plan()
     cronjob = views[CronJob].get(*split(key))
     if cronjob is None:
@@ -188,7 +188,7 @@ def _job_reference(job: ChildJob) -> Object:
 
 
 def _prune_finished_jobs(state: _ReconcileState) -> None:
-    """Keeps only the last finished Jobs."""
+    """Delete the oldest finished Jobs beyond the CronJob's history limits."""
     for outcome, limit in (("Complete", "successfulJobsHistoryLimit"), ("Failed", "failedJobsHistoryLimit")):
         kept = state.spec.get(limit)
         if kept is None:

@@ -52,7 +52,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a DaemonSet."""
+    """Sync the pods, revisions and status of the DaemonSet with the key `namespace/name`."""
     plan = Plan()
     found = views[DaemonSet].get(*split(key))
     if found is None or found.deleted is not None:

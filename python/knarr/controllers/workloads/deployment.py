@@ -63,7 +63,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Deployment."""
+    """Plan the next rollout or scaling step of the Deployment with the key `namespace/name`."""
     plan = Plan()
     deployment = views[Deployment].get(*split(key))
     if deployment is None:
@@ -285,7 +285,7 @@ def _recreate(state: _ReconcileState) -> bool:
 
 
 def _old_pods_gone(state: _ReconcileState) -> bool:
-    """Check both the sets and the pods: a status omits terminating pods, and the view may lack new ones."""
+    """Whether all old pods have ended. Check sets and pods: a status omits terminating pods, and the view may lag."""
     if not all(row.empty for row in state.old):
         return False
     pods = state.views[Pod]
@@ -318,7 +318,7 @@ def _scale(state: _ReconcileState, row: ReplicaSet, size: int) -> None:
 
 
 def _add_patch(state: _ReconcileState, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
-    """Add to the single patch that a set gets in this plan."""
+    """Merge `body` into the single patch that this plan sends to a ReplicaSet."""
     _, before, earlier = state.patches.get(row.uid, (row, {}, None))
     merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
     annotations: dict[str, Any] = {}

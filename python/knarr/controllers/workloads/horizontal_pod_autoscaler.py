@@ -117,7 +117,7 @@ def _without_empty_fields(status: Object) -> Object:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a HorizontalPodAutoscaler."""
+    """Rescale the target of the HorizontalPodAutoscaler with the key `namespace/name`, if needed."""
     hpa = views[Autoscaler].get(*split(key))
     if hpa is None or hpa.deleted is not None:
         views.memory.pop(key, None)

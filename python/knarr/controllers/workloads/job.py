@@ -46,7 +46,7 @@ _REREAD_SECONDS: Final = 1.0  # seconds until more pods with restarts are read
 
 @dataclass(slots=True)
 class _JobMemory:
-    """What is known about one Job beyond the views."""
+    """The state that the controller keeps in memory between a Job's reconciles."""
 
     uid: str
     throttled_until: datetime | None = None  # the earliest next reconcile of a large Job
@@ -55,7 +55,7 @@ class _JobMemory:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Job."""
+    """Sync the pods and status of the Job with the key `namespace/name`."""
     plan = Plan()
     job = views[Job].get(*split(key))
     if job is None or job.finished or not job.is_managed:
@@ -273,7 +273,7 @@ def _index_backoff(state: JobState, index: int) -> float:
 
 
 def _inherited_failures(state: JobState, index: int) -> tuple[int, int]:
-    """The counts that a new pod takes over from the one that it replaces."""
+    """The failure counts that an index's new pod inherits from the pod that it replaces."""
     before = state.replaced.get(index)
     if before is None:
         return 0, 0

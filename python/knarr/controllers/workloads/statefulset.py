@@ -105,7 +105,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a StatefulSet."""
+    """Sync the pods, claims and status of the StatefulSet with the key `namespace/name`."""
     plan = Plan()
     found = views[StatefulSet].get(*split(key))
     if found is None:

@@ -25,7 +25,7 @@ class FinishedJob(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is the `namespace/name` of a Job."""
+    """Delete the finished Job with the key `namespace/name` once its TTL has expired."""
     plan = Plan()
     job = views[FinishedJob].get(*split(key))
     if job is None or job.deleted is not None or job.ttl_seconds is None:

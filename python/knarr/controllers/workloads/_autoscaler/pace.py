@@ -38,7 +38,7 @@ class Recommendation(NamedTuple):
 
 @dataclass(slots=True)
 class History:
-    """The history of one autoscaler."""
+    """An autoscaler's recent recommendations and scale events."""
 
     recommended: list[Recommendation] = field(default_factory=list)
     changes: list[ScaleEvent] = field(default_factory=list)

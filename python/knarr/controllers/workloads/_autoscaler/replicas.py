@@ -22,7 +22,7 @@ from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds
 
-# during this time after its start, a pod's CPU counts only while it is ready
+# For this long after a pod starts, its CPU usage counts only while it is ready.
 _CPU_INITIALIZATION: Final = timedelta(minutes=5)
 _READINESS_DELAY: Final = timedelta(seconds=30)  # A pod that turned unready this early counts as never ready.
 
@@ -63,7 +63,7 @@ class MetricTarget:
     """The target usage of a resource."""
 
     resource: str
-    percent: int | None = None  # of the pods' requests
+    percent: int | None = None  # The target utilization, in percent of the pods' requests.
     average: int = 0  # in thousandths, if there is no percentage
     container: str = ""  # "" for all containers
 

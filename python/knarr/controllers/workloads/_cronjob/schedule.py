@@ -45,7 +45,7 @@ class Clock:
 
 class Schedule:
     def __init__(self, text: str, zone: str | None) -> None:
-        """Raises ValueError for an invalid schedule, and the errors of `Clock`."""
+        """Parse a cron schedule. Raises ValueError if it is invalid, and ZoneInfoNotFoundError for an unknown zone."""
         self._times = CronSchedule(text)
         self.clock = Clock(zone)
 

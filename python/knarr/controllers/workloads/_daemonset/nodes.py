@@ -32,7 +32,7 @@ class DaemonSet(RevisionOwner):
 
     @property
     def rolling(self) -> dict[str, Any] | None:
-        """The limits of a rolling update; None: pods are replaced when somebody deletes them."""
+        """The rollingUpdate parameters, or None for the OnDelete strategy."""
         strategy = self.spec_field("updateStrategy") or {}
         return None if strategy.get("type") == "OnDelete" else strategy.get("rollingUpdate") or {}
 

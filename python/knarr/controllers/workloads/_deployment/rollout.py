@@ -88,7 +88,7 @@ class ReplicaSet(ObjectRow):
 
     @property
     def empty(self) -> bool:
-        """Whether it has no active pods and will create none."""
+        """Whether this ReplicaSet has no active pods and will create none."""
         return self.replicas == 0 and self.status_count("replicas") == 0 and self.observed
 
     @property

@@ -57,7 +57,7 @@ def calculate(
 
 
 def is_complete(deployment: Deployment, status: Object) -> bool:
-    """All pods are new and available, and the current spec was processed."""
+    """Whether the rollout is done: the current spec was observed, and all pods are new and available."""
     wanted = deployment.replicas
     return bool(
         status["updatedReplicas"] == wanted

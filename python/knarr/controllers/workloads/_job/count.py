@@ -77,7 +77,7 @@ class JobState:
         self.indexed = self.spec.get("completionMode") == "Indexed"
         self.completions: int | None = self.spec.get("completions")
         self.index_limit: int | None = self.spec.get("backoffLimitPerIndex")
-        #: A pod that is being deleted is not replaced, nor counted, before it has ended.
+        #: Whether a terminating pod must end before it is replaced or counted.
         self.waits_for_termination = self.spec.get("podReplacementPolicy") == "Failed" or bool(
             self.spec.get("podFailurePolicy")
         )
@@ -342,7 +342,7 @@ def _event(state: JobState, reason: str, message: str, kind: Literal["Normal", "
 def _status_patch(
     state: JobState, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
 ) -> list[Write]:
-    """A patch with the differences, if there are any."""
+    """Build the patch for the changed fields of the Job's status, if any."""
 
     def without_empty(value: Any) -> Any:
         return {k: v for k, v in value.items() if v} if isinstance(value, dict) else value

@@ -57,7 +57,7 @@ def count_common(a: Intervals, b: Intervals) -> int:
 
 
 def format_intervals(intervals: Intervals) -> str:
-    """The format of a status, in which two adjacent indexes are written individually."""
+    """Format indexes as in a Job's status, such as `0,2-4`. Two adjacent indexes are written as `0,1`."""
     parts = []
     for first, last in intervals:
         if last > first + 1:

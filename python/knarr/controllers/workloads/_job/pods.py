@@ -43,7 +43,7 @@ class Job(ObjectRow):
 
 
 class Pod(ObjectRow):
-    """The fields that are read for every pod in each reconcile; therefore there are only a few."""
+    """The few pod fields that each reconcile of a Job reads for all of its pods."""
 
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]

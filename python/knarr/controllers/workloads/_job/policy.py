@@ -15,7 +15,7 @@ _ACTIONS: Final = ("Count", "FailIndex", "FailJob", "Ignore")
 
 
 class Verdict(NamedTuple):
-    """The consequence of a failed pod."""
+    """The result of matching a failed pod against the Job's podFailurePolicy."""
 
     action: str = ""
     counted: bool = True  # it counts towards the back-off limits

@@ -151,7 +151,7 @@ def members_with_stale_owners(views: Views, found: StatefulSet) -> list[Member]:
 
 
 def conflict_warnings(views: Views, found: StatefulSet, member: Member) -> list[Event]:
-    """A warning for each claim to which a policy Delete cannot be applied."""
+    """Build a warning for each claim to which the retention policy Delete cannot be applied."""
     if not _policy_deletes(found, "whenDeleted") and not _policy_deletes(found, "whenScaled"):
         return []
     regarding = reference_to(STATEFUL_SETS, found)
