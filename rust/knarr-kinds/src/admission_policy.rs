@@ -267,7 +267,7 @@ fn param_ref_cell(row: &Row<'_>) -> Value {
     }
 }
 
-/// A LabelSelector as Go's protobuf code writes it.
+/// Formats a LabelSelector like the `String` method of Go's generated protobuf code.
 fn format_selector(selector: &Value) -> String {
     let labels = selector.get("matchLabels").and_then(Value::as_map).into_iter().flatten();
     let mut labels: Vec<String> =

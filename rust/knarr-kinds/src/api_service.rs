@@ -31,7 +31,7 @@ fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks `spec.caBundle` of an APIService without a Service.
+/// Rejects `spec.caBundle` in an APIService that has no Service.
 fn validate_local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bytes = scope.value.as_str().unwrap_or_default().trim_end_matches('=').len() * 3 / 4;
     if bytes > 0 {

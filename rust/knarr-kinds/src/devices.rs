@@ -33,7 +33,7 @@ const PARAMETERS_MAX: usize = 10 * 1024;
 const ID_MAX: usize = 32;
 const VALUE_MAX: usize = 64;
 
-/// Drops fields whose features are off in Kubernetes 1.34, wherever they are.
+/// Drops the device fields whose feature gates are off in Kubernetes 1.34.
 fn drop_disabled_fields(object: &mut Value, _: Option<&Value>) {
     for device in list_at_mut(object, &["spec", "devices"]) {
         remove_fields(device, &["taints", "consumesCounters", "nodeName", "nodeSelector", "allNodes"]);

@@ -23,7 +23,7 @@ pub const NATIVES: Natives = Natives {
 };
 
 const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
-/// Bits of a request's hash that select its queues.
+/// The number of hash bits available for choosing a request's queues.
 const HASH_BITS: u32 = 60;
 
 /// Validates `distinguisherMethod`. The error prints Go's internal struct.

@@ -104,7 +104,7 @@ use knarr_schema::{Library, Natives};
 use knarr_value::{Map, Quantity, Value};
 use serde::de::DeserializeOwned;
 
-/// The library that kinds are compiled with.
+/// Returns the library of all native functions that kind declarations can refer to.
 pub fn library() -> Library {
     Library::of(FILES)
 }

@@ -48,7 +48,7 @@ fn default_container_limits(item: &mut Value) {
     }
 }
 
-/// Checks the list of limits.
+/// Validates a LimitRange's `spec.limits`.
 fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.items();
     let mut seen = BTreeSet::new();

@@ -117,8 +117,7 @@ impl Plugin for NamespaceLifecycle {
     }
 }
 
-/// A deleted namespace first becomes Terminating. It is removed when it has no more finalizers (including
-/// `spec.finalizers`).
+/// Marks a deleted namespace as Terminating, and removes it once `metadata.finalizers` and `spec.finalizers` are empty.
 struct NamespaceBehavior;
 
 impl Behavior for NamespaceBehavior {

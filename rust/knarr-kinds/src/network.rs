@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-/// A network that is large enough for a cluster's Services or pods: with a prefix of 8 to 30 bits.
+/// An IPv4 network for a cluster's Services or pods. Its prefix length is between 8 and 30.
 #[derive(Clone, Copy, Debug)]
 pub struct Network {
     pub address: Ipv4Addr,

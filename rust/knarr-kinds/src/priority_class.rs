@@ -16,7 +16,7 @@ struct Priority;
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
-/// The prefix of the system's classes; the kind's rules reserve it.
+/// The name prefix reserved for built-in PriorityClasses.
 const SYSTEM_PREFIX: &str = "system-";
 const PREEMPT_LOWER: &str = "PreemptLowerPriority";
 

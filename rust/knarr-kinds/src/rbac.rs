@@ -1,4 +1,4 @@
-//! Roles and their bindings.
+//! Validation and table cells of RoleBinding and ClusterRoleBinding.
 
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;

@@ -81,7 +81,7 @@ impl Plugin for ServiceAccount {
         }
         let name = account_name(pod).to_string();
         let account = find_service_account(request, pod, reads)?;
-        // Both fields are stored; the second is the deprecated alias.
+        // Set both `serviceAccountName` and its deprecated alias.
         pod.set_path(&["spec", "serviceAccountName"], name.as_str());
         pod.set_path(&["spec", "serviceAccount"], name.as_str());
         if should_automount(account, pod) {

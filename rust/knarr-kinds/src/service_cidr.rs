@@ -38,7 +38,7 @@ pub const NATIVES: Natives = Natives {
 /// The prefix of the allocation keys that reserve ServiceCIDR ranges.
 pub const KEY_PREFIX: &str = "servicecidrs/";
 
-/// A ServiceCIDR owns its ranges until its deletion is requested.
+/// Reserves a ServiceCIDR's ranges until its deletion is requested.
 struct ServiceCidrBehavior;
 
 impl Behavior for ServiceCidrBehavior {

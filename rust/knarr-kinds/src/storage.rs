@@ -164,7 +164,7 @@ fn format_driver(driver: &Value) -> Value {
     shown
 }
 
-/// Checks a driver's metadata about an attached volume.
+/// Checks the total size of a VolumeAttachment's `attachmentMetadata`.
 fn validate_attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if map_size_bytes(scope.value) > MAP_BYTES_MAX {
         errors.push(FieldError::too_long(scope.path.text(), MAP_BYTES_MAX));

@@ -117,7 +117,7 @@ fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
     }
 }
 
-/// Checks a volume's capacity: only storage, and more than zero.
+/// Checks that a volume's capacity lists only `storage`, with a positive quantity.
 fn validate_volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let capacity = scope.value.as_map().cloned().unwrap_or_default();
     if capacity.get("storage").is_none() || capacity.len() > 1 {

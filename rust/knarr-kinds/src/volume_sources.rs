@@ -64,7 +64,7 @@ fn validate_iscsi_length(of: &SourceOptions, scope: &Scope<'_>, errors: &mut Vec
     }
 }
 
-/// Checks a Quobyte source that has a registry.
+/// Checks the length of a Quobyte `tenant`, and that `registry` consists of `host:port` pairs.
 fn validate_quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let has_port = |address: &str| {
         address.rsplit_once(':').is_some_and(|(host, _)| match host.strip_prefix('[') {

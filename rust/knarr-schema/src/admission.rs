@@ -130,7 +130,7 @@ pub fn find_object<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&
         .and_then(|(_, value)| value.as_deref())
 }
 
-/// All objects of a resource that were found.
+/// Iterates over the objects of one resource type among the reads.
 pub fn find_objects<'r>(reads: Reads<'r>, resource: &str) -> impl Iterator<Item = &'r Value> {
     reads.iter().filter(move |(read, _)| read.resource == resource).filter_map(|(_, value)| value.as_deref())
 }
@@ -152,10 +152,10 @@ pub enum Pass {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Count {
     /// The counter's name, below `alloc/`. The counter is released when its owning object is deleted
-    /// ([`crate::behavior::Claims`]).
+    /// ([`crate::behavior::AllocationChanges`]).
     pub counter: String,
     pub amount: i64,
-    /// No write may increase the sum beyond this.
+    /// The counter's limit. A write that would raise the counter above it is rejected.
     pub max: i64,
 }
 

@@ -17,7 +17,7 @@ pub trait Cluster {
     fn holder(&self, key: &str) -> Option<String>;
     /// Lists the reserved keys with a prefix, without that prefix.
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
-    /// A cluster-scoped object of the core group, as far as this server knows.
+    /// Returns this server's possibly stale copy of a cluster-scoped object of the core group.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
     fn random(&self) -> u64;
 }
@@ -39,11 +39,11 @@ pub struct Claims {
 pub enum Refusal {
     Invalid(Vec<FieldError>),
     BadRequest(String),
-    /// The object's state does not allow this.
+    /// The write conflicts with the object's current state.
     Conflict(String),
     /// The request's precondition names a different object, or a different version of this one.
     Precondition(String),
-    /// A 500 with this text, as in Kubernetes.
+    /// An internal error (500) with exactly this message.
     Internal(String),
     /// An internal error (500) whose message gets the prefix "Internal error occurred".
     Failed(String),
@@ -86,7 +86,7 @@ pub trait Behavior: Send + Sync {
         Claims::default()
     }
 
-    /// Whether objects report counters in their status ([`crate::admission::Count`]).
+    /// Whether objects report counters in their status ([`crate::admission::CounterContribution`]).
     fn reports_counters(&self) -> bool {
         false
     }

@@ -17,7 +17,7 @@ use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Str, Value};
 use std::sync::Arc;
 
-/// The steps with a Python hook. All other steps run entirely in Rust.
+/// The set of request steps that have a Python hook. All other steps run entirely in Rust.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HookSteps(u8);
 
@@ -297,8 +297,8 @@ impl CompiledKind {
         crate::decode::restore_field_order(&self.types, self.type_id, value);
     }
 
-    /// The steps of Kubernetes' strategies before a create: drop the status, set the generation, clear fields that
-    /// clients may not set.
+    /// Prepares a new object, like Kubernetes' strategies: drops the status, sets the generation, and clears fields
+    /// that clients may not set.
     pub fn prepare_create(&self, value: &mut Value) {
         self.prepare.create(&self.types, self.type_id, value);
         self.sort_custom_fields(value);
@@ -318,7 +318,7 @@ impl CompiledKind {
         }
     }
 
-    /// The objects that a pass of admission needs, determined from this object alone.
+    /// Lists the objects that the admission plugins need to read in this pass.
     pub fn admission_reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value) -> Vec<Read> {
         let mut reads = Vec::new();
         self.plugins().for_each(|plugin| plugin.reads(pass, request, value, &mut reads));
@@ -338,7 +338,7 @@ impl CompiledKind {
         self.plugins().try_for_each(|plugin| plugin.mutate(request, value, reads))
     }
 
-    /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit_mutating`].
+    /// Runs the validating plugins on a valid object, and stops at the first denial.
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
     pub fn admit_validating(
         &self,

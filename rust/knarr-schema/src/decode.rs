@@ -15,10 +15,10 @@ const UNKNOWN_MAX: usize = 100;
 /// The maximum nesting of an object. It is less than a document's ([`knarr_value::json::DEPTH_MAX`]), so that the object
 /// can still be parsed with its managedFields, and inside a list or a review.
 pub const OBJECT_DEPTH_MAX: usize = 500;
-/// A field's entry in managedFields is this much deeper than the field.
+/// The number of nesting levels that managedFields add to a field's own depth.
 const MANAGED_FIELDS_DEPTH: usize = 5;
 
-/// The result of [`decode`].
+/// An object in canonical form, with the errors about its unknown fields.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DecodedObject {
     pub value: Value,
@@ -37,7 +37,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// An error with the same text for the decoder and the converter.
+    /// Creates an error whose decoder and converter messages are the same.
     pub(crate) fn from_message(text: String) -> Self {
         Self { decoder: text.clone(), converter: text }
     }
@@ -79,7 +79,7 @@ pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
     Err(DecodeError::from_message(format!("the object exceeds the maximum depth of {OBJECT_DEPTH_MAX} levels")))
 }
 
-/// The position of the decoder; its text is built only for errors.
+/// The decoder's position in the object. It is formatted as a path only for errors.
 struct Location<'a> {
     parent: Option<&'a Location<'a>>,
     step: Step<'a>,
@@ -132,7 +132,7 @@ impl Decoder<'_> {
         let types = self.types;
         let struct_type = types.get(id);
         let owner = short_name(struct_type);
-        // Fields with their positions in the table; they are nearly always in order.
+        // Collect each field with its position in the type table. The input is usually in that order already.
         let mut found: Vec<(usize, Str, Value)> = Vec::with_capacity(map.len() + 2);
         for (name, value) in map {
             match struct_type.field_index(&name) {

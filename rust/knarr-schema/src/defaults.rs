@@ -43,7 +43,7 @@ enum DefaultNode {
     Copy { path: Vec<Str>, from: Vec<Str>, when: Option<Condition>, zero: bool },
     /// Removes a field.
     Clear { path: Vec<Str>, when: Option<Condition> },
-    /// Defaults for each item of a list.
+    /// Applies defaults to each item of a list.
     Each { path: Vec<Str>, nodes: Vec<DefaultNode> },
     /// Calls a function of the library.
     Native(library::Defaulter),

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// One complete kind. Compiling it needs only this document and the type table.
+/// The declaration of one kind. Compiling it needs only this document and the type table.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KindDoc {
@@ -30,7 +30,7 @@ pub struct KindDoc {
     pub categories: Vec<String>,
     pub namespaced: bool,
     pub verbs: Vec<String>,
-    /// The name of its type in the table: `io.k8s.api.core.v1.Pod`.
+    /// The kind's name in the type table, such as `io.k8s.api.core.v1.Pod`.
     #[serde(rename = "type")]
     pub type_name: String,
     /// Set if objects are stored in the form of another kind (events.k8s.io/v1 over core v1).
@@ -76,7 +76,7 @@ pub struct KindDoc {
     /// skips validation, so rules may check only its format.
     #[serde(default)]
     pub renewed: String,
-    /// An object is deleted this many seconds after its last change; 0: never.
+    /// The number of seconds after its last change at which an object is deleted. 0 disables expiry.
     #[serde(default)]
     pub lifetime_seconds: u64,
     /// Whether a delete returns the object instead of a Status (`ReturnDeletedObject`).
@@ -97,9 +97,9 @@ pub struct KindDoc {
     pub virtual_kind: bool,
     /// The schema of a custom kind. None for built-in kinds.
     pub custom: Option<CustomDoc>,
-    /// The object that defines this kind. Once it is being deleted, no more objects are created.
+    /// The CRD that defines this kind. While it is being deleted, new objects of the kind are rejected.
     pub defined_by: Option<DefinedBy>,
-    /// A warning for every client that uses this version.
+    /// The deprecation warning sent to clients that use this version.
     #[serde(default)]
     pub deprecation: String,
     #[serde(default)]
@@ -116,11 +116,11 @@ fn default_true() -> bool {
 pub struct CustomDoc {
     /// `openAPIV3Schema` of a CustomResourceDefinition.
     pub schema: Json,
-    /// Objects are stored in this version.
+    /// Whether this is the storage version.
     pub stored: bool,
     /// Whether clients may use this version.
     pub served: bool,
-    /// `spec.conversion.webhook` of the definition. Without it, versions differ only in their schemas.
+    /// The CRD's `spec.conversion.webhook`. Without a webhook, versions differ only in their schemas.
     pub webhook: Option<Json>,
 }
 
@@ -168,7 +168,7 @@ pub struct SubresourceDoc {
     /// The steps that run before an update through this subresource is validated.
     #[serde(default)]
     pub prepare: Vec<Json>,
-    /// Answered by a Python route, not by the core.
+    /// Whether a Python route serves the subresource instead of the Rust core.
     #[serde(default)]
     pub cold: bool,
     /// For scale: the paths of replicas, of the selector and of the observed replicas.
@@ -205,10 +205,10 @@ pub enum DependentsPolicy {
 pub struct PrepareDoc {
     /// `status` is removed on create and kept from the old object on update. Only a status update changes it.
     pub status: bool,
-    /// `metadata.generation` starts at 1 and increases when one of these top-level fields changes; `*`: any except
-    /// metadata.
+    /// The fields whose changes increment `metadata.generation`, which starts at 1. `*` means all top-level fields
+    /// except metadata.
     pub generation: Vec<String>,
-    /// Nodes of [`crate::prepare`] run on create, on update, and on a status update.
+    /// The [`crate::prepare`] steps to run on create.
     pub create: Vec<Json>,
     pub update: Vec<Json>,
     pub status_update: Vec<Json>,
@@ -242,7 +242,7 @@ pub struct ColumnDoc {
     pub format: String,
     #[serde(default)]
     pub description: String,
-    /// 0 is always shown, 1 only with `-o wide`.
+    /// The column's priority: 0 is always shown, 1 only with `-o wide`.
     #[serde(default)]
     pub priority: i32,
     /// A dotted path. The cell is its value, as text for type string. A missing value is replaced by `default`.

@@ -9,7 +9,7 @@ use knarr_value::formats::Format;
 pub use knarr_value::quote;
 use std::fmt;
 
-/// Why a field was refused; `cause()` is the CauseType of a Status, `title()` the beginning of the message.
+/// The type of a field error, which determines its Status cause and the start of its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Reason {
     Required,
@@ -81,7 +81,7 @@ pub struct FieldError {
     /// The field path, such as `spec.containers[0].ports[1].name` or `data[key]`.
     pub path: String,
     pub reason: Reason,
-    /// The refused value; `None` is not shown.
+    /// The rejected value, or `None` to omit it from the message.
     pub value: Option<Value>,
     pub detail: String,
 }
@@ -107,7 +107,7 @@ impl FieldError {
         Self { path: path.into(), reason: Reason::NotFound, value: Some(value.into()), detail: String::new() }
     }
 
-    /// A value that is not in an enumeration; the valid ones are shown in the given order.
+    /// Reports an unsupported value, and lists the `valid` values in the given order.
     pub fn not_supported<S: AsRef<str>>(path: impl Into<String>, value: impl Into<Value>, valid: &[S]) -> Self {
         let mut detail = String::new();
         for (index, one) in valid.iter().enumerate() {
@@ -123,7 +123,7 @@ impl FieldError {
         Self { reason: Reason::TooLong, ..Self::forbidden(path, format!("may not be more than {max} {unit}")) }
     }
 
-    /// A list with `actual` items, of which only `max` are allowed.
+    /// Reports a list that has `actual` items where at most `max` are allowed.
     pub fn too_many(path: impl Into<String>, actual: usize, max: usize) -> Self {
         let unit = if max == 1 { "item" } else { "items" };
         let detail = format!("must have at most {max} {unit}");

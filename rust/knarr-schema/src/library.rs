@@ -15,7 +15,7 @@ use crate::error::{CompileError, FieldError};
 use crate::rules::scope::Scope;
 use crate::table::Cell;
 
-/// Finds the errors of a value in an object.
+/// A validation function, which appends the errors of the value in a scope.
 pub type Check = dyn Fn(&Scope<'_>, &mut Vec<FieldError>) + Send + Sync;
 
 /// The result of building a function from its arguments.
@@ -59,7 +59,7 @@ pub struct Conversion {
     pub from_stored: fn(&mut Value),
 }
 
-/// The functions in the Rust file of a kind, each under the name that declarations use.
+/// The native functions of one module in knarr-kinds, under the names that declarations use.
 pub struct Natives {
     pub rules: &'static [(&'static str, Rule)],
     pub defaults: &'static [(&'static str, Defaulter)],
@@ -141,7 +141,7 @@ impl Library {
         find_native(at, &self.steps, "step", name)
     }
 
-    /// The function that fills a column's cells.
+    /// Looks up a table cell function by name.
     pub fn cell(&self, at: &str, name: &str) -> Result<Cell, CompileError> {
         find_native(at, &self.cells, "cell", name)
     }

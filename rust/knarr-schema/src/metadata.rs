@@ -37,7 +37,7 @@ pub fn insert_in_order(types: &TypeTable, type_name: &str, map: &mut Map, field:
     map.insert_at(at, field, to);
 }
 
-/// A wall-clock time in the format of metadata: whole seconds, UTC.
+/// Formats a time for metadata: RFC 3339 in UTC, with whole seconds.
 pub fn timestamp(at: WallTime) -> String {
     at.rfc3339()
 }
@@ -100,7 +100,7 @@ pub fn canonicalize(value: &mut Value) {
     }
 }
 
-/// A UUID (version 4) from random numbers.
+/// Generates a version 4 UUID from the given source of random numbers.
 pub fn random_uuid(random: impl Fn() -> u64) -> String {
     let high = (random() & !0xf000) | 0x4000;
     let low = (random() & !(0b11 << 62)) | (0b10 << 62);

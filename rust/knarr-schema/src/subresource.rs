@@ -2,7 +2,7 @@
 
 use knarr_value::Str;
 
-/// The part of an object that a request is about, as far as it matters to rules.
+/// The subresource that a request targets, which selects the rules to run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Subresource {
     /// The object itself.

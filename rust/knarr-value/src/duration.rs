@@ -1,6 +1,6 @@
 //! Durations in Go's format: `1h2m3.5s`, `300ms`, `-5m`.
 
-/// Nanoseconds of each unit.
+/// The duration units and their lengths in nanoseconds.
 const UNITS: [(&str, f64); 8] =
     [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
 

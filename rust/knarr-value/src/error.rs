@@ -56,7 +56,7 @@ fn is_printable(c: char) -> bool {
     matches!(c, ' '..='~') || c.is_alphanumeric() || OTHERS.is_match(c.encode_utf8(&mut [0; 4]))
 }
 
-/// Go's `%q` (strconv.Quote), for Kubernetes' messages.
+/// Quotes a string like Go's `%q` (strconv.Quote), to match Kubernetes' messages.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

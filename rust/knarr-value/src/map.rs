@@ -79,7 +79,7 @@ impl Map {
         Map(Repr::Small(Vec::with_capacity(n)))
     }
 
-    /// A map of at most [`SMALL_MAX`] entries whose keys are known to differ.
+    /// Creates a map without checking for duplicate keys. There must be at most [`SMALL_MAX`] entries.
     pub(crate) fn from_distinct(entries: Vec<(Str, Value)>) -> Self {
         debug_assert!(entries.len() <= SMALL_MAX, "a large map has an index");
         Map(Repr::Small(entries))

@@ -1,6 +1,6 @@
 //! [`Pattern`]: a regular expression in Go's syntax, as in the schemas of custom kinds.
 //!
-//! Go and the crate `regex` share most of their syntax. [`translate`] rewrites the rest: Go's `\d`, `\w`, `\s` and `\b`
+//! Go and the crate `regex` mostly agree. [`translate_go_syntax`] rewrites the rest: Go's `\d`, `\w`, `\s` and `\b`
 //! are ASCII only, its character classes have no set operations, and a brace outside a repetition is literal.
 
 use std::sync::OnceLock;

@@ -28,7 +28,7 @@ pub const MAGIC: &[u8] = b"k8s\0";
 pub enum UnknownFields {
     /// Return an error, because the data would be lost.
     Refuse,
-    /// Skip it, like Go does: for clients that are newer than the table.
+    /// Skip the field, as Go does. This accepts clients that are newer than the type table.
     Skip,
 }
 

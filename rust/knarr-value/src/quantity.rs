@@ -14,7 +14,7 @@ const BINARY_MAX: i128 = i64::MAX as i128 * NANOS;
 /// can be added without overflowing an i128.
 const NANOS_MAX: i128 = 10i128.pow(37);
 
-/// The suffixes with which a quantity is written.
+/// The notation in which a quantity is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
     /// Powers of 1024, such as `1Ki` or `1Mi`.
@@ -153,7 +153,7 @@ fn scale_to_nanos(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -
 }
 
 impl Quantity {
-    /// A whole number, printed with decimal suffixes.
+    /// Creates a quantity from a whole number. It is printed with decimal suffixes.
     pub fn new(value: i64) -> Self {
         Quantity { nanos: i128::from(value) * NANOS, format: Format::DecimalSi }
     }
@@ -163,7 +163,7 @@ impl Quantity {
         Quantity { nanos: i128::from(value) * (NANOS / 1000), format: Format::DecimalSi }
     }
 
-    /// A number of bytes, printed with binary suffixes if that is exact.
+    /// Creates a quantity from a byte count. It is printed with a binary suffix if that is exact.
     pub fn bytes(value: i64) -> Self {
         Quantity { nanos: i128::from(value) * NANOS, format: Format::BinarySi }
     }

@@ -267,7 +267,7 @@ impl<'a> StoredRef<'a> {
         &self.bytes[self.json_at..]
     }
 
-    /// The object with its revision, as text; without kind and apiVersion.
+    /// Returns the object's JSON with `revision` as its resourceVersion, without kind and apiVersion.
     pub fn to_json(&self, revision: impl Display) -> Vec<u8> {
         let revision = compact_str::format_compact!("{revision}");
         [self.json_before_hole(), revision.as_bytes(), self.json_after_hole()].concat()
@@ -293,7 +293,7 @@ impl Labels for StoredRef<'_> {
     }
 }
 
-/// Write the object's JSON part. Returns the position of the hole.
+/// Writes a record's JSON part, and returns the offset at which the resourceVersion is inserted on read.
 fn write_json(value: &Value, out: &mut Vec<u8>) -> u32 {
     const HOLE: &[u8] = b"\"resourceVersion\":\"";
     let start = out.len();

@@ -98,7 +98,7 @@ pub struct Field {
     pub required: bool,
     /// Whether a zero value is dropped: the field is omitempty (or omitzero) and not a pointer.
     pub elide_zero: bool,
-    /// A pointer in Go: absent and zero are different.
+    /// Whether the field is a pointer in Go, so that an absent value differs from zero.
     pub pointer: bool,
     /// Canonical JSON contains this field even if it was not set: see [`TypeTable::zero_value`].
     pub always: bool,
@@ -117,7 +117,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// A field without special properties.
+    /// Creates a field with the given name and shape, and defaults for all other properties.
     pub fn new(name: impl Into<Str>, shape: Shape) -> Self {
         Field {
             name: name.into(),
@@ -158,7 +158,7 @@ pub struct Type {
     pub wire: Vec<WireItem>,
     /// `+structType=atomic` or `+mapType=atomic` on the type itself.
     pub atomic: bool,
-    /// The kinds that this type has as a top-level object: (group, version, kind).
+    /// The (group, version, kind) triples under which this type is a top-level object.
     pub kinds: Vec<(Str, Str, Str)>,
     /// Maps field names to indexes in `fields`. Built by [`Type::index_fields`].
     positions: HashMap<Str, u32, foldhash::quality::FixedState>,
@@ -179,7 +179,7 @@ impl Type {
     }
 }
 
-/// All known types. Custom kinds have schemas instead.
+/// The table of all built-in API types. Custom kinds have schemas instead.
 #[derive(Clone, Debug, Default)]
 pub struct TypeTable {
     types: Vec<Type>,
@@ -246,7 +246,7 @@ impl TypeTable {
         self.names.get(name).copied()
     }
 
-    /// The type of a kind: `kind("apps", "v1", "Deployment")`; the core group is "".
+    /// Looks up a type by group, version and kind. The core group is "".
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
         let found = self.iter().find(|(_, t)| t.kinds.iter().any(|k| k.0 == group && k.1 == version && k.2 == kind));
         found.map(|(id, _)| id)

@@ -48,7 +48,7 @@ fn format_metric(spec: &Value, status: &Value) -> String {
         Some(other) => other.to_string(),
         None => missing.to_owned(),
     };
-    // Show a value that a reported metric omits as 0, as Kubernetes does.
+    // If a metric has a status but lacks this value, show 0, as Kubernetes does.
     let zero = if status.get(field).is_none_or(Value::is_null) { UNKNOWN } else { "0" };
     let average = target("averageValue");
     if of_resource {

@@ -1,6 +1,6 @@
-//! Validates `spec.conversion` of a definition.
+//! Validates `spec.conversion` of a CustomResourceDefinition.
 //!
-//! Kubernetes validates an older form of the definition, so its errors name `webhookClientConfig`.
+//! Kubernetes validates its internal form of the CRD, so its errors name `webhookClientConfig`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -44,7 +44,7 @@ pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, e
         errors.push(FieldError::required(config_path.text(), "required when strategy is set to Webhook"));
     } else {
         webhook::check_client(config, &config_path, errors);
-        // Reject an invalid CA bundle only in an established definition. Before that, it only blocks establishment.
+        // Reject an invalid CA bundle only if the CRD is established and its previous bundle was valid.
         let must_be_valid = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
         if let Some(why) = ca_bundle_error(config).filter(|_| must_be_valid) {
             let bundle = config.get("caBundle").cloned().unwrap_or_default();
@@ -76,7 +76,7 @@ fn ca_bundle_error(config: &Value) -> Option<String> {
     })
 }
 
-/// The certificates of a PEM file, decoded.
+/// Decodes the certificates of a PEM file to DER.
 fn pem_blocks(text: &str) -> Vec<Vec<u8>> {
     let (begin, end) = ("-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----");
     let inner = text.split(begin).skip(1).filter_map(|block| Some(block.split_once(end)?.0));

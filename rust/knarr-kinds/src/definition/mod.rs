@@ -27,7 +27,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The finalizer that is removed when no objects of the kind are left.
+/// The finalizer that keeps a CRD until all of its custom objects are deleted.
 const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
@@ -81,7 +81,7 @@ fn record_storage_version(definition: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Validates a definition, except for its standard metadata.
+/// Validates a CustomResourceDefinition, except for its standard metadata.
 fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let new = scope.value;
     let spec = new.get("spec").unwrap_or(&Value::Null);
@@ -184,7 +184,7 @@ fn dns_label_error(value: &str) -> Option<String> {
     (!errors.is_empty()).then(|| errors.join(","))
 }
 
-/// Keeps a deleted definition, with a finalizer, until all objects of its kind are gone.
+/// Delays the removal of a CRD with a finalizer until all of its custom objects are gone.
 struct DefinitionBehavior;
 
 impl Behavior for DefinitionBehavior {

@@ -154,7 +154,7 @@ impl RuleCompiler<'_> {
             self.errors.push(FieldError::invalid(path.text(), Value::Null, detail));
             return;
         }
-        // Without a limit, there are at most as many values as fit into a request.
+        // If the schema sets no limit, assume as many values as fit into a request.
         let count = context.count.unwrap_or(REQUEST_BYTES_MAX / (decl.bytes_min + 1));
         for (index, given) in list(schema, RULES).iter().enumerate() {
             let at = path.index(index);

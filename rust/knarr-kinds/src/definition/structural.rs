@@ -28,7 +28,7 @@ pub fn structural_errors(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     errors
 }
 
-/// The schemas of named properties.
+/// Iterates over the names and schemas in a schema's `properties`.
 pub fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
     schema.get("properties").and_then(Value::as_map).into_iter().flatten().map(|(name, inner)| (name.as_str(), inner))
 }

@@ -9,7 +9,7 @@ pub fn status_cell(row: &Row<'_>) -> Value {
     let conditions = row.object.list_at(&["status", "conditions"]);
     let has = |name: &str| conditions.iter().any(|c| c.str_at(&["type"]) == name && c.str_at(&["status"]) == "True");
     let deleting = row.object.path(&["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null());
-    // The first condition that holds is shown.
+    // Show the first state in this list that applies.
     let shown = ["Complete", "Failed", "Terminating", "Suspended", "FailureTarget", "SuccessCriteriaMet"]
         .into_iter()
         .find(|name| if *name == "Terminating" { deleting } else { has(name) });

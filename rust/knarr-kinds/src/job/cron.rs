@@ -17,7 +17,7 @@ pub enum Schedule {
     Every(u64),
 }
 
-/// The matching values, one bit each (bit 5 of `hours` is five o'clock; bit 0 of `weekdays` is Sunday).
+/// The five fields of a cron schedule, as bit sets. Bit 5 of `hours` is 05:00; bit 0 of `weekdays` is Sunday.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fields {
     pub minutes: u64,

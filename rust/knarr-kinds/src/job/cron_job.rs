@@ -5,7 +5,7 @@ use knarr_schema::FieldError;
 use knarr_schema::rules::Scope;
 use knarr_value::Value;
 
-/// Checks a schedule that is not empty.
+/// Validates the syntax of a CronJob's non-empty `schedule`.
 pub fn validate_schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     if let Err(message) = Schedule::parse(text) {
@@ -17,7 +17,7 @@ pub fn validate_schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a time zone that is set. Source: kubernetes `pkg/apis/batch/validation/validation.go`, validateTimeZone.
+/// Validates a CronJob's `timeZone`. Source: kubernetes `pkg/apis/batch/validation/validation.go`.
 pub fn validate_time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     let mut refuse = |detail: String| errors.push(FieldError::invalid(scope.path.text(), name, detail));

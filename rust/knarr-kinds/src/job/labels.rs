@@ -7,7 +7,7 @@ use knarr_value::Value;
 
 pub const UID_LABEL: &str = "batch.kubernetes.io/controller-uid";
 pub const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
-/// The old names without a prefix; clients still use them in selectors.
+/// The legacy Job labels without a domain prefix, which clients still use in selectors.
 pub const OLD_UID_LABEL: &str = "controller-uid";
 pub const OLD_NAME_LABEL: &str = "job-name";
 

@@ -165,7 +165,7 @@ pub fn validate_managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks a JobSpec with a `podFailurePolicy`.
+/// Validates the `podFailurePolicy` of a JobSpec.
 pub fn validate_failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("podFailurePolicy");
     let rules_path = policy.field("rules");
@@ -243,7 +243,7 @@ fn validate_exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&st
     }
 }
 
-/// Checks a JobSpec with a `successPolicy`.
+/// Validates the `successPolicy` of a JobSpec.
 pub fn validate_success_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("successPolicy");
     if scope.text("completionMode") != "Indexed" {
@@ -314,7 +314,7 @@ pub(super) fn count_indexes(indexes: &str, completions: i64) -> Result<i64, Stri
     Ok(total)
 }
 
-/// The first and last number of `3-5` or `7`.
+/// Parses an index interval such as `3-5` or `7` into its first and last index.
 pub(super) fn parse_interval(interval: &str, completions: i64) -> Result<(i64, i64), String> {
     let limits: Vec<&str> = interval.split('-').collect();
     let number = |text: &str| -> Result<i64, String> {

@@ -50,7 +50,7 @@ impl StatusUpdate<'_> {
         FieldError::invalid(self.path.child(field), to_go_struct(&value, field), detail)
     }
 
-    /// An error that shows the field's number, or 0 if it is missing.
+    /// Builds an Invalid error for a counter field. A missing counter is shown as 0.
     fn invalid_counter(&self, field: &str, detail: &str) -> FieldError {
         FieldError::invalid(self.path.child(field), Value::Int(self.counter_value(field)), detail)
     }

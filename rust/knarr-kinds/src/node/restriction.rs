@@ -24,7 +24,7 @@ const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["metadata", "managedFields"],
 ];
 
-/// Volume and projection types that read API objects, even without naming any, and their names in errors.
+/// Maps each volume or projection type that reads API objects to the resource name shown in errors.
 const API_SOURCES: [(&str, &str); 10] = [
     ("configMap", "configmaps"),
     ("secret", "secrets"),
@@ -261,7 +261,7 @@ fn admit_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Resu
     Ok(())
 }
 
-/// The changed labels that a kubelet may not change, in order.
+/// Lists the changed labels that a kubelet may not modify, for an error message.
 fn forbidden_labels(new: &Value, old: &Value) -> String {
     let labels =
         |value: &'_ Value| value.path(&["metadata", "labels"]).and_then(Value::as_map).cloned().unwrap_or_default();

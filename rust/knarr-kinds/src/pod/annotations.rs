@@ -1,4 +1,4 @@
-//! The annotations of a pod that have a meaning for nodes and controllers. Only new and changed ones are checked.
+//! Validates the pod annotations that nodes and controllers interpret. Only new and changed values are checked.
 //!
 //! Source: kubernetes `pkg/apis/core/validation`, ValidatePodSpecificAnnotations.
 
@@ -41,7 +41,7 @@ pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_annotation_values(scope, &path, errors);
 }
 
-/// Checks a pod template. Kubernetes' errors omit `metadata` here.
+/// Validates a pod template's annotations. As in Kubernetes, error paths omit `metadata`.
 pub fn validate_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_annotation_values(scope, &scope.path.field("annotations"), errors);
 }

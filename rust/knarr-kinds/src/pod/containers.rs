@@ -8,7 +8,7 @@ use knarr_value::Value;
 
 use crate::{check_enum, go_struct};
 
-/// Checks a list of containers that run together: no two may use the same host port.
+/// Checks that no two containers in the list use the same host port.
 pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, container) in scope.value.items().iter().enumerate() {
@@ -44,8 +44,8 @@ pub fn validate_init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a PodSpec with the host's network: the host port must equal the container port. A template may omit it,
-/// because it is set when the pod is created.
+/// Checks that each hostPort equals its containerPort in a PodSpec with `hostNetwork`. A template may omit hostPort,
+/// which is defaulted when the pod is created.
 pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // Distinguish a template from a pod by its missing status.
     let template = scope.frame.parent.is_some_and(|f| f.value.get("status").is_none());

@@ -16,7 +16,7 @@ const GATED_SPEC_FIELDS: [&[&str]; 5] = [
 ];
 const GATED_CONTAINER_FIELDS: [&[&str]; 2] = [&["env", "valueFrom", "fileKeyRef"], &["lifecycle", "stopSignal"]];
 
-/// Where a CronJob, other workloads, a PodTemplate and a Pod have their PodSpec.
+/// The paths of the PodSpec in a CronJob, other workloads, a PodTemplate and a Pod.
 const POD_SPEC_PATHS: [&[&str]; 4] = [
     &["spec", "jobTemplate", "spec", "template", "spec"],
     &["spec", "template", "spec"],

@@ -68,7 +68,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Checks a new Pod or a template: an annotation and a field must name the same profile.
+/// Checks that the legacy annotations and the fields of a new Pod or template name the same security profiles.
 pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(annotations) = scope.value.path(&["metadata", "annotations"]) else { return };
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));

@@ -16,8 +16,8 @@ const RESIZABLE_LISTS: [&str; 2] = ["initContainers", "containers"];
 const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// Before validation: restores everything except the containers' resources and resize policies. Added, removed or
-/// renamed containers stay, so that validation refuses them.
+/// Reverts all changes of a resize request except to container resources and resize policies. Added, removed or renamed
+/// containers are kept, so that validation rejects them.
 pub fn prepare(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     let was = old.get("spec").unwrap_or(&NULL);
@@ -106,7 +106,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Why this pod cannot be resized at all.
+/// Returns why the pod does not support resizing, or None if it does.
 fn unsupported_reason(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
     let has_pod_resources = |spec: &Value| {
         RESOURCE_LISTS

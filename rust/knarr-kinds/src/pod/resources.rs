@@ -1,5 +1,5 @@
-//! ResourceRequirements: names, amounts, requests within limits, huge pages, claims. Also maps of amounts, such as a
-//! node's capacity.
+//! Validates ResourceRequirements (names, quantities, huge pages and claims) and ResourceLists, such as a node's
+//! capacity.
 
 use std::collections::BTreeSet;
 

@@ -95,7 +95,7 @@ pub fn validate_image_trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a spread constraint: minDomains is only allowed if unsatisfied constraints prevent scheduling.
+/// Validates a spread constraint's `minDomains`, which requires `whenUnsatisfiable: DoNotSchedule`.
 pub fn validate_min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(domains) = scope.get("minDomains").as_i64() else { return };
     let path = scope.path.child("minDomains");

@@ -202,8 +202,8 @@ pub fn validate_projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-/// Checks a Pod: the claim of an ephemeral volume is called `POD-VOLUME`. That must be a valid name, and no other
-/// volume may use it.
+/// Checks that each ephemeral volume's generated claim name, `POD-VOLUME`, is valid and is not used by another volume
+/// of the Pod.
 pub fn validate_ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (pod, volumes) = (scope.value.str_at(&["metadata", "name"]), list(scope.get("spec"), "volumes"));
     let claim_of = |volume: &Value| volume.get("ephemeral").map(|_| format!("{pod}-{}", text(volume, "name")));

@@ -345,7 +345,7 @@ fn warn_about_volumes(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     }
 }
 
-/// A path in a volume and, if the volume has several sources, its source.
+/// The path of a file in a volume. In a projected volume, it also names the file's source.
 struct VolumeFile<'a> {
     path: &'a str,
     source: String,

@@ -49,7 +49,7 @@ fn is_dns_label(label: &str) -> bool {
     knarr_schema::formats::validate_dns1123_label(&label.to_ascii_lowercase()).is_empty()
 }
 
-/// Checks a PodSpec: either all containers are host processes, in the host's network, or none is.
+/// Checks that all or none of a pod's containers set `hostProcess`, which also requires `hostNetwork`.
 pub fn validate_host_process(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: [&str; 3] = ["securityContext", "windowsOptions", "hostProcess"];
     let of_pod = scope.value.path(&FIELD).and_then(Value::as_bool);

@@ -28,10 +28,10 @@ use crate::{build_plugin, list, text};
 
 pub const NATIVES: Natives = Natives { plugins: &[("PodSecurity", build_plugin::<PodSecurity>)], ..Natives::NONE };
 
-/// How many pods are checked when the level of a namespace changes.
+/// The maximum number of existing pods to check when a namespace's level changes.
 const PODS_MAX: usize = 3000;
 
-/// All violations of a pod, in one line.
+/// Formats a pod's violations as one line.
 fn describe_violations(violations: &[Violation]) -> String {
     let lines = violations.iter().map(|one| match &one.detail[..] {
         "" => one.reason.clone(),

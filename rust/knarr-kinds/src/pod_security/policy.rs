@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 pub const LABEL: &str = "pod-security.kubernetes.io/";
 
-/// The levels; a higher value is stricter.
+/// A Pod Security level, ordered from least to most strict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     #[default]
@@ -21,7 +21,7 @@ pub enum Level {
 const LEVELS: [(&str, Level); 3] =
     [("privileged", Level::Privileged), ("baseline", Level::Baseline), ("restricted", Level::Restricted)];
 
-/// A level and the version (1.x) of its checks; None: the newest.
+/// A Pod Security level and the Kubernetes minor version of its checks. No version means the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LevelVersion {
     pub level: Level,
@@ -81,7 +81,7 @@ fn parse_minor(version: &str) -> Option<u32> {
 }
 
 impl Policy {
-    /// The policy of a namespace with these labels, and their errors.
+    /// Applies a namespace's labels to this policy. Also returns the errors of invalid labels.
     pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let (mut policy, errors) = self.override_with(labels);
         // Without a warn label, raise the warn level to that of the enforce label.

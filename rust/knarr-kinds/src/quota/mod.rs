@@ -40,7 +40,7 @@ pub const NATIVES: Natives = Natives {
 
 const QUOTAS: &str = "resourcequotas";
 
-/// Checks a map of amounts by resource.
+/// Validates the resource names and quantities in a quota's ResourceList.
 fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.entries() {
         let path = scope.path.key(name).text();
@@ -57,7 +57,7 @@ const POD_RESOURCES: &[&str] =
 const CLAIM_RESOURCES: &[&str] = &["persistentvolumeclaims", "requests.storage"];
 const CONFLICTING_SCOPES: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
 
-/// The standard resources to which a scope applies; None: the scope does not exist.
+/// Returns the standard resources that a quota scope applies to, or None for an unknown scope.
 fn scope_resources(scope: &str) -> Option<&'static [&'static str]> {
     match scope {
         "Terminating" | "NotTerminating" | "NotBestEffort" | "PriorityClass" | "CrossNamespacePodAffinity" => {
@@ -178,7 +178,7 @@ fn counter_prefix(quota: &Value) -> String {
     format!("quota/{}/{}/", metadata::text(quota, "namespace"), metadata::text(quota, "uid"))
 }
 
-/// An amount in the unit of the counters. Resources with fractions are counted in thousandths.
+/// Converts a quantity to a counter value: millicores for CPU, whole units otherwise.
 fn to_counter_units(resource: &str, quantity: &Quantity) -> i64 {
     if is_fractional(resource) { quantity.as_milli() } else { quantity.as_i64_ceil() }
 }
@@ -336,7 +336,7 @@ fn usage_to_quota_counts(
         return Vec::new();
     }
     let amounts = &amounts();
-    // A status reports what has already happened, so it is counted but never refused.
+    // Count status updates but never reject them, because they report what has already happened.
     let enforced = request.subresource != "status";
     let counts = quotas.into_iter().flat_map(|quota| {
         hard_limits(quota).filter_map(move |(name, bound)| {

@@ -85,7 +85,7 @@ pub fn needs_node_ports(service: &Value) -> bool {
     }
 }
 
-/// Whether a load balancer checks each node for endpoints, on a separate port.
+/// Whether the Service needs a `healthCheckNodePort`.
 pub fn needs_health_check(service: &Value) -> bool {
     service_type(service) == "LoadBalancer" && service.str_at(&["spec", "externalTrafficPolicy"]) == "Local"
 }
@@ -113,7 +113,7 @@ fn allocated_keys(service: &Value) -> BTreeSet<String> {
     keys
 }
 
-/// How many of `free` values a namespace that already holds `held` may take.
+/// Returns how many more addresses or ports a namespace may take, given how many it holds and how many are free.
 fn share_headroom(held: usize, free: usize) -> usize {
     ((free * SHARE_FACTOR).saturating_sub(held) / (SHARE_FACTOR + 1)).max(SHARE_MIN.saturating_sub(held))
 }
@@ -280,7 +280,7 @@ impl Allocation<'_> {
         Ok(())
     }
 
-    /// The cluster's own range and those of ServiceCIDRs.
+    /// Returns the configured Service address range and the ranges of all ServiceCIDRs.
     fn ranges(&self) -> Vec<Network> {
         let held = self.cluster.reserved_keys(service_cidr::KEY_PREFIX).into_iter();
         let others = held.filter_map(|key| Network::parse(key.rsplit_once('/')?.0));
@@ -424,7 +424,7 @@ fn require_single_stack(service: &Value) -> Result<(), Refusal> {
 fn range_layout(Network { address, prefix }: Network) -> (u32, u32, u32) {
     let size = 1u32.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(u32::MAX);
     let base = u32::from(address) & !(size.wrapping_sub(1));
-    // The lower part is reserved for users who choose the address themselves (min(max(16, size / 16), 256)).
+    // Reserve the lowest addresses for Services that request a specific one.
     let reserved = (size / 16).clamp(16, 256).min(size / 2);
     (base, reserved, size)
 }

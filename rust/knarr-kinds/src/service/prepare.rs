@@ -40,7 +40,7 @@ fn ports_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
     service.path_mut(&["spec", "ports"]).and_then(Value::as_list_mut).into_iter().flatten()
 }
 
-/// Removes the fields of the old type, unless the client changed them.
+/// When a Service's type changes, removes the fields that only the old type uses, unless the client changed them.
 pub fn drop_old_type_fields(service: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     // A group of fields, and a test for whether a Service's type uses them.

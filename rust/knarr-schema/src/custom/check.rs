@@ -28,7 +28,7 @@ struct ValidationResult {
     matches: usize,
 }
 
-/// An error with its full text, by which Kubernetes removes duplicates.
+/// A validation error and its full text, which is used to remove duplicates.
 struct SchemaError {
     error: FieldError,
     text: String,
@@ -458,7 +458,7 @@ fn json_equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// A number as Go's `%v` prints it.
+/// Formats a float like Go's `%v`.
 fn format_float(f: f64) -> String {
     let exponent = f.abs().log10().floor();
     if f == 0.0 || (-4.0..6.0).contains(&exponent) {

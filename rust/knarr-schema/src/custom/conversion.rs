@@ -8,7 +8,7 @@ use knarr_value::{Map, Str, Value};
 use super::{CustomKind, prune, prune_to_schema};
 
 impl CustomKind {
-    /// `spec.conversion.webhook` of the definition, if a webhook converts between the versions.
+    /// Returns the CRD's `spec.conversion.webhook`, if a webhook converts between its versions.
     pub fn webhook(&self) -> Option<&Value> {
         self.webhook.as_ref()
     }

@@ -9,7 +9,7 @@ use knarr_value::time::Timestamp;
 
 use crate::formats::{parse_ip_sloppy, validate_cidr};
 
-/// A supported format: its name as the schema has it, and its check.
+/// A supported string format, with its name as written in the schema and its validation function.
 #[derive(Clone, Debug)]
 pub struct Format {
     pub name: String,

@@ -10,7 +10,7 @@ use knarr_value::Value;
 
 /// The maximum nesting of ranges and filters, which bounds recursion.
 const DEPTH_MAX: usize = 16;
-/// The maximum number of values visited for one column. No object has this many, but each `..` multiplies them.
+/// The maximum number of values visited for one printer column. It bounds the cost of repeated `..` steps.
 const VISITS_MAX: usize = 1_000_000;
 
 type Path = Vec<Step>;
@@ -42,7 +42,7 @@ enum Step {
     Filter(Path, String, Path),
 }
 
-/// Why a search has failed.
+/// An error in evaluating a JSONPath.
 #[derive(Debug, PartialEq)]
 pub enum Error<'v> {
     OutOfBounds(String),

@@ -64,7 +64,7 @@ pub struct CustomKind {
     /// Whether the declaration marks this version as the storage version.
     is_storage: bool,
     is_served: bool,
-    /// `spec.conversion.webhook` of the definition.
+    /// The CRD's `spec.conversion.webhook`.
     webhook: Option<Value>,
     meta: TypeId,
     /// Whether the kind has a `status` subresource.

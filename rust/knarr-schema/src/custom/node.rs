@@ -66,7 +66,7 @@ pub struct Node {
     pub has_embedded: bool,
     pub list: List,
     pub default: Option<Value>,
-    /// The size of the default as JSON, with the defaults within it.
+    /// The size of the default value as JSON, including nested defaults.
     pub default_bytes: usize,
     /// The named properties, sorted by name.
     pub properties: Vec<(Str, Node)>,

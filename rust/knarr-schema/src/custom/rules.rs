@@ -23,7 +23,7 @@ const CALL_COST_MAX: u64 = 1_000_000;
 const OBJECT_COST_MAX: u64 = 10_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
-/// One rule, compiled.
+/// A compiled CEL validation rule.
 #[derive(Debug)]
 pub struct Rule {
     /// The compiled rule, or Kubernetes' compile error.
@@ -93,7 +93,7 @@ impl Rule {
     }
 }
 
-/// The rules of a schema and of its parts. Parts without rules are left out.
+/// The compiled CEL rules of a schema and its subschemas. Subschemas without rules are omitted.
 #[derive(Debug)]
 pub struct Rules {
     decl: Arc<Decl>,
@@ -163,7 +163,7 @@ impl Rules {
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
         let mut run = Evaluation { budget: OBJECT_COST_MAX, ..Evaluation::default() };
         let correlation = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
-        // An exhausted budget stops the checks and has already added its error.
+        // Ignore `BudgetExhausted`, because its error has already been recorded.
         let _ = run.check_tree(self, value, old, correlation, &Path::ROOT);
         (run.errors, run.warnings)
     }

@@ -1,5 +1,5 @@
-//! Scalars that have their own decoder in Go: quantities, times, bytes, int-or-string; and the names of Go's string
-//! types.
+//! Decodes quantities, times, bytes and int-or-string values like Go's custom decoders. Also lists Go's named string
+//! types, for error messages.
 
 use crate::error::quote;
 use base64::Engine;
@@ -90,7 +90,7 @@ fn decode_bytes(text: &str) -> Result<Value, String> {
     }
 }
 
-/// The kind of the Go value into which untyped JSON is decoded.
+/// Returns the `reflect.Kind` that Go gives this value when it decodes untyped JSON.
 pub fn go_kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "invalid",

@@ -84,7 +84,7 @@ fn describe_object(config: &Value) -> String {
     format!("{namespace}/{name}; {}", format_gvk(config.str_at(&["apiVersion"]), config.str_at(&["kind"])))
 }
 
-/// Go's form of a group, version and kind: `apps/v1, Kind=Deployment`, `/v1, Kind=Pod`.
+/// Formats a group, version and kind as Go does: `apps/v1, Kind=Deployment`, `/v1, Kind=Pod`.
 fn format_gvk(api_version: &str, kind: &str) -> String {
     let slash = if api_version.contains('/') { "" } else { "/" };
     format!("{slash}{api_version}, Kind={kind}")

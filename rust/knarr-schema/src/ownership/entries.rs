@@ -79,7 +79,7 @@ impl ManagerIdentity {
         out
     }
 
-    /// A new entry, with its fields in the order of the type.
+    /// Creates a managedFields entry for this manager, with its fields in canonical order.
     pub fn new_entry(&self, time: Option<WallTime>, fields: Value) -> Value {
         let mut map = Map::with_capacity(7);
         map.insert("manager", self.manager.clone());
@@ -161,7 +161,7 @@ pub(super) fn is_reset(list: &[Value]) -> bool {
     }
 }
 
-/// The order in which entries are stored: Apply before Update, then by time, manager, version, subresource.
+/// Sorts managedFields entries for storage: Apply before Update, then by time, manager, version and subresource.
 pub(super) fn sort(list: &mut [Value]) {
     fn key(entry: &Value) -> [&str; 5] {
         ["operation", "time", "manager", "apiVersion", "subresource"]
@@ -228,7 +228,7 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
     list.extend(buckets.into_values().map(MergedUpdateEntry::into_entry));
 }
 
-/// The oldest updates of one version, merged.
+/// A managedFields entry that combines the oldest Update entries of one API version.
 struct MergedUpdateEntry {
     identity: ManagerIdentity,
     set: Set,

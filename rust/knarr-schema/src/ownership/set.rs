@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use knarr_value::{Map, Str, Value, json};
 
-/// One element of a path. Its order is the canonical one.
+/// One element of a field path. Elements sort in FieldsV1's canonical order.
 #[derive(Clone, Debug)]
 pub enum Element {
     /// `f:`: a field of a struct or a key of a map.
@@ -366,7 +366,7 @@ fn is_member(raw: &Value) -> bool {
     raw.as_map().is_some_and(|m| m.is_empty() || m.contains_key("."))
 }
 
-/// A path in the format of messages.
+/// Formats a field path for error messages.
 pub fn format_path(path: &[&Element]) -> String {
     path.iter().map(|element| element.describe()).collect()
 }

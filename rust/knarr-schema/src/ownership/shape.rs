@@ -201,7 +201,7 @@ pub(super) fn entry_type<'a>(fields: Fields<'a>, values: TypeRef<'a>, key: &str)
     }
 }
 
-/// The path element of a list's item. Errors have structured-merge-diff's texts.
+/// Returns the path element that identifies a list item. Error messages match structured-merge-diff's.
 pub(super) fn path_element_for_item(
     types: &TypeTable,
     relation: ListMergeStrategy<'_>,

@@ -13,7 +13,8 @@ use crate::custom::CustomKind;
 
 /// The served versions of a kind.
 pub trait Versions {
-    /// The schema of a version. None: it is not served, and its owners' fields are read in the version of the request.
+    /// Returns a version's schema, or None if it is not served. The fields of such a version's managers are read in the
+    /// request's version.
     fn schema(&self, api_version: &str) -> Option<Schema<'_>>;
     /// Convert an object from one served version to another.
     fn convert(&self, object: &Value, from: &str, to: &str) -> Value;
@@ -105,7 +106,7 @@ pub(super) struct Change {
     pub taken: Set,
 }
 
-/// The difference between two objects in each version.
+/// The changes between an old and a new object, computed on demand for each API version.
 pub(super) struct Changes<'a> {
     schema: Schema<'a>,
     version: &'a str,

@@ -49,7 +49,7 @@ fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: 
     }
 }
 
-/// The positions of the items in an associative list; invalid items have none.
+/// Maps the path element of each item in an associative list to its indexes. Invalid items are skipped.
 fn item_positions(
     types: &TypeTable,
     relation: ListMergeStrategy<'_>,

@@ -2,7 +2,7 @@
 
 use knarr_value::{Map, Value};
 
-/// The name of the decoded type in Go's reflection.
+/// Returns the name of the Go type that this JSON value decodes to.
 pub(crate) fn go_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "%!s(<nil>)",

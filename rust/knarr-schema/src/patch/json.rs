@@ -27,7 +27,7 @@ pub fn json_patch(mut doc: Value, patch: &Value) -> Result<Value, PatchError> {
     Ok(doc)
 }
 
-/// The operations of a patch; checks their form and number, but does not apply them.
+/// Returns a patch's operations after checking their structure and count.
 fn parse_operations(patch: &Value) -> Result<&[Value], PatchError> {
     let bad = |v: &Value, into: &str| {
         PatchError::BadRequest(format!(

@@ -53,7 +53,7 @@ pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> Pat
     merge_map(SchemaCursor { types, at: Position::Struct(types.get(id)) }, doc, patch).map(Value::Map)
 }
 
-/// The current place in the schema.
+/// The position in the type table that corresponds to the value being patched.
 #[derive(Clone, Copy)]
 struct SchemaCursor<'a> {
     types: &'a TypeTable,
@@ -343,7 +343,7 @@ fn merge_list(
             let gone = ItemIndex::of(&patch, None);
             return Ok(original.into_iter().filter(|v| gone.first_index_of(v, None).is_none()).collect());
         }
-        // A duplicate is kept only once; its position is decided below.
+        // Remove duplicates here. The items are put in order afterwards.
         let mut seen = BTreeSet::new();
         let both = original.iter().chain(&patch).filter(|item| seen.insert(lookup_key(Some(item))));
         let (in_patch, server_only) = partition_by_presence(both.cloned().collect(), &patch, None)?;

@@ -22,11 +22,11 @@ pub enum MetadataRule {
         finalizers: Finalizers,
     },
     Update(Finalizers),
-    /// Labels and annotations only.
+    /// Validates only the labels and annotations, as templates need.
     Template,
 }
 
-/// Which finalizers are valid.
+/// Selects which finalizer names a kind accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Finalizers {

@@ -43,7 +43,7 @@ pub use scope::{Apply, Frame, GroupId, NULL, Scope, is_unset};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// All groups of a kind.
+/// The compiled rule groups of a kind, indexed by `GroupId`.
 #[derive(Debug, Default)]
 pub struct Groups(Vec<Vec<Node>>);
 
@@ -115,7 +115,7 @@ impl Node {
     }
 }
 
-/// Builds nodes. Groups are built at their first use, so that they may refer to each other.
+/// Compiles rules into nodes. Groups get their ids at first use, so that they can refer to each other.
 pub struct Builder<'d> {
     docs: &'d BTreeMap<String, Vec<Json>>,
     library: &'d Library,
@@ -196,7 +196,7 @@ impl<'d> Builder<'d> {
     }
 }
 
-/// The rules of a kind, by step.
+/// A kind's validation rules for create, update and subresource requests.
 #[derive(Debug)]
 pub struct Rules {
     pub create: Vec<Node>,

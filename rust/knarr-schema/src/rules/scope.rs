@@ -12,7 +12,7 @@ pub static NULL: Value = Value::Null;
 /// The value that a rule is applied to, and its context.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
-    /// Null if the field is absent.
+    /// The value to validate, or null if the field is absent.
     pub value: &'a Value,
     /// The value at the same place of the old object; None on create, or if there is no counterpart.
     pub old: Option<&'a Value>,

@@ -1,4 +1,4 @@
-//! `selector`: a LabelSelector must be valid. With `labels`, a map of labels.
+//! `selector`: validates a LabelSelector or, if `labels` is set, a map of labels.
 
 use super::Scope;
 use crate::error::{FieldError, check_format};

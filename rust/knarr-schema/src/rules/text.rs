@@ -5,7 +5,7 @@ use crate::path::Path;
 use knarr_value::Value;
 use serde::Deserialize;
 
-/// A text with placeholders for a value and a field.
+/// An error message with `{value}` and `{field}` placeholders.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub struct MessageTemplate(String);

@@ -82,7 +82,7 @@ impl Unique {
     }
 }
 
-/// The positions of the list's items with an error in or below them.
+/// Returns the indexes of the list items that already have an error, including errors in nested fields.
 fn items_with_errors(errors: &[FieldError], scope: &Scope<'_>) -> BTreeSet<usize> {
     let list = scope.path.text();
     let position =

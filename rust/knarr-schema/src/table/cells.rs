@@ -44,17 +44,17 @@ pub fn time_since_cell(row: &Row<'_>) -> Value {
     time_since(column_value(row), row.now).into()
 }
 
-/// A number, or 0 if it is missing.
+/// Shows the integer at the column's path, or 0 if it is missing.
 pub fn integer_cell(row: &Row<'_>) -> Value {
     column_value(row).and_then(Value::as_i64).unwrap_or_default().into()
 }
 
-/// A flag, or false if it is missing.
+/// Shows the boolean at the column's path, or false if it is missing.
 pub fn boolean_cell(row: &Row<'_>) -> Value {
     column_value(row).and_then(Value::as_bool).unwrap_or_default().into()
 }
 
-/// The controller of an object: `statefulset.apps/web`.
+/// Shows the object's controlling owner, such as `statefulset.apps/web`.
 pub fn controller_cell(row: &Row<'_>) -> Value {
     let owners = list(row.object, &["metadata", "ownerReferences"]);
     let Some(owner) = owners.iter().find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true)) else {

@@ -18,7 +18,7 @@ const STOPS: [bool; 256] = {
     table
 };
 
-/// Sets the high bit of each byte of a word that is in [`STOPS`]. Bytes above the lowest match may be marked wrongly
+/// Sets the high bit of each byte that is in [`STOP_BYTES`]. Bytes above the lowest match may be marked wrongly
 /// ("Bit Twiddling Hacks", haszero and hasless: a borrow only affects higher bytes).
 #[inline]
 fn stop_mask(word: u64) -> u64 {
@@ -94,7 +94,7 @@ fn take_slot(slot: &mut Slot) -> Slot {
     std::mem::replace(slot, EMPTY)
 }
 
-/// The error is boxed, because results are returned at every level.
+/// A parse result. The error is boxed to keep the result small, since every nesting level returns one.
 type Result<T> = std::result::Result<T, Box<Error>>;
 
 pub(super) struct Reader<'t> {
@@ -379,7 +379,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Skips to the next byte in [`STOPS`], eight bytes at a time if possible.
+    /// Skips to the next byte in [`STOP_BYTES`], eight bytes at a time if possible.
     #[inline]
     fn skip_unescaped(&mut self) {
         let rest = &self.bytes[self.at..];

@@ -149,12 +149,12 @@ impl LabelSelector {
         LabelSelector { requirements, nothing: false }
     }
 
-    /// Matches every object.
+    /// Returns a selector that matches every object.
     pub fn everything() -> Self {
         LabelSelector::default()
     }
 
-    /// Matches no object: the meaning of a null LabelSelector.
+    /// Returns a selector that matches no object, like a null LabelSelector.
     pub fn nothing() -> Self {
         LabelSelector { requirements: Vec::new(), nothing: true }
     }
@@ -212,14 +212,14 @@ impl LabelSelector {
         Self::from_equality_pairs(labels.iter().map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default())))
     }
 
-    /// A selector with only equalities (`spec.selector` of a Service or a ReplicationController), not validated, as in
-    /// Kubernetes.
+    /// Builds a selector that requires each key to equal its value, like a Service's `spec.selector`. As in Kubernetes,
+    /// the pairs are not validated.
     pub fn from_equality_pairs<K: Into<Str>, V: Into<Str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let one = |(k, v): (K, V)| Requirement { key: k.into(), operator: Operator::Equals, values: vec![v.into()] };
         Self::from_requirements(pairs.into_iter().map(one).collect())
     }
 
-    /// Matches what both selectors match.
+    /// Combines two selectors into one that matches only objects that both match.
     pub fn and(mut self, other: &Self) -> Self {
         for requirement in &other.requirements {
             if !self.requirements.contains(requirement) {

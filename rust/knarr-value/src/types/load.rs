@@ -12,7 +12,7 @@ use super::{Field, ListType, PatchStrategy, Shape, Type, TypeId, TypeTable, Wire
 use crate::{Error, Result, Str, Value, json};
 use std::io::Read;
 
-/// The supported format, which the generator writes.
+/// The version of the type table's file format that this loader supports.
 pub const FORMAT: i64 = 1;
 /// The maximum size of the decompressed table; the committed one has some 300 kB.
 const TABLE_BYTES_MAX: u64 = 16 << 20;

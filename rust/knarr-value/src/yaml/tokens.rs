@@ -15,7 +15,7 @@ use super::cursor::{Cursor, END, Mark, ends_word, is_blank, is_flow_indicator};
 use super::scalars;
 use crate::{Error, Str};
 
-/// The longest key without `?` (YAML 1.1, 4.6.2).
+/// The maximum length in characters of a key that is not introduced by `?` (YAML 1.1, 4.6.2).
 const KEY_CHARS_MAX: usize = 1024;
 const NO_TOKEN: &str = "found character that cannot start any token";
 const NO_COLON: &str = "could not find expected ':'";
@@ -328,7 +328,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    /// Ends the block collections in `column` and to its right.
+    /// Closes all block collections that are indented by `column` or more.
     fn close_blocks(&mut self, column: usize) {
         while !self.in_flow() && self.indents.last() >= Some(&column) {
             self.indents.pop();

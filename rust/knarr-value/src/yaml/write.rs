@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 /// The preferred line width.
 const WIDTH: usize = 80;
-/// A longer key is written after `? `, because parsers look only a limited distance ahead for the colon.
+/// Keys with more bytes than this are written after `? `, because parsers limit their lookahead for the colon.
 const SIMPLE_KEY_BYTES_MAX: usize = 128;
 
 pub(super) fn write_document(value: &Value, out: &mut String) {
