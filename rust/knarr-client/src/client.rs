@@ -341,7 +341,7 @@ fn parse_warning(header: &HeaderValue) -> Option<String> {
     Some(text)
 }
 
-/// A response that is read in pieces.
+/// A streaming response body.
 pub struct Stream {
     body: Incoming,
     #[allow(dead_code, reason = "the connection lives as long as the answer is read")]
@@ -350,7 +350,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The next piece; None at the end. Errors: the connection broke, or nothing arrived for very long.
+    /// Reads the next chunk, or None at the end. Fails if the connection breaks or is idle for `SILENCE_MAX`.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             let frame = tokio::time::timeout(SILENCE_MAX, self.body.frame()).await;

@@ -68,7 +68,7 @@ pub struct Server {
     pub port: u16,
     pub authority: Authority,
     pub host_header: HeaderValue,
-    /// A path in front of the API's own, without a trailing slash.
+    /// The URL's path, which is prepended to every API path. It has no trailing slash.
     pub prefix: String,
 }
 

@@ -122,7 +122,7 @@ fn percent_decoded(text: &str) -> Vec<u8> {
 }
 
 impl Dialer {
-    /// A connection for requests, with HTTP/2 if the server supports it.
+    /// Opens an HTTP connection, with HTTP/2 if the server supports it.
     pub async fn connect_http(&self, server: &Server) -> Result<Sender, Error> {
         let (transport, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
@@ -144,7 +144,7 @@ impl Dialer {
         Ok(Sender::Http1(sender))
     }
 
-    /// A connection for a single request that will be upgraded.
+    /// Opens an HTTP/1.1 connection for a single upgrade request.
     pub async fn connect_for_upgrade(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
         let (transport, _) = self.connect_stream(server, &self.plain).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
@@ -153,7 +153,7 @@ impl Dialer {
         Ok(sender)
     }
 
-    /// A stream to a server, and whether it uses HTTP/2.
+    /// Opens a TCP or TLS stream to a server. Also returns whether HTTP/2 was negotiated.
     async fn connect_stream(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(BoxedStream, bool), Error> {
         let mut permit = self.dials.acquire().await.ok(); // the semaphore is never closed
         let dial = async {

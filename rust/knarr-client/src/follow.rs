@@ -48,7 +48,7 @@ pub struct Follow {
     pub page: usize,
 }
 
-/// Receives notifications. It is called on the client's threads, and must not block.
+/// Receives the progress of a list and watch. Called on the client's threads, so it must not block.
 pub trait Observer: Send + Sync {
     /// The view has changed.
     fn changed(&self);

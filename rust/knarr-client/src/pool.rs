@@ -65,7 +65,7 @@ impl Pool {
         }
     }
 
-    /// A connection with room for one more request. Errors: no server accepts one; nothing was sent.
+    /// Reuses or opens a connection for one request. Fails if no server is reachable.
     pub async fn acquire(&self) -> Result<PooledConnection, Error> {
         if let Some(lease) = self.acquire_existing() {
             return Ok(lease);

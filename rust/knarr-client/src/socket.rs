@@ -22,14 +22,14 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 use crate::Error;
 use crate::dial::Body;
 
-/// The timeout is long, because the server contacts the node before it responds.
+/// The timeout of the WebSocket handshake. It is long, because the server first contacts the node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// `v5.channel.k8s.io`: closes the channel whose number is in the next byte.
 const CLOSE: u8 = 255;
 
 type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Data on numbered channels, in both directions.
+/// A WebSocket that multiplexes numbered channels, for exec, attach and port-forward.
 pub struct Socket {
     /// The subprotocol that the server chose.
     pub protocol: String,
@@ -86,7 +86,7 @@ impl Socket {
         self.send(CLOSE, &[channel]).await.map(|()| true)
     }
 
-    /// The next bytes and their channel; None after the server has ended it.
+    /// Receives the next message as (channel, data). Returns None once the server has closed the socket.
     pub async fn next(&self) -> Result<Option<(u8, Bytes)>, Error> {
         let mut stream = self.stream.lock().await;
         loop {
@@ -104,7 +104,7 @@ impl Socket {
 
     /// Closes the connection as required by RFC 6455.
     pub async fn close(&self) {
-        // The other side may already be gone.
+        // Ignore errors, because the server may have disconnected already.
         let _ = self.sink.lock().await.close().await;
     }
 }

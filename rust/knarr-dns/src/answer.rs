@@ -25,8 +25,8 @@ pub enum Transport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Reply(Vec<u8>),
-    /// An alias for an external name: send `question` upstream and respond with [`join_upstream`], or with `reply`
-    /// alone if no server responds.
+    /// An alias for an external name: send `question` upstream and respond with [`append_upstream_answers`], or with
+    /// `reply` alone if no server responds.
     Chase {
         reply: Vec<u8>,
         question: Vec<u8>,
@@ -35,7 +35,7 @@ pub enum Answer {
     },
     /// The name is outside the cluster.
     Forward,
-    /// Not a query.
+    /// The message is ignored, and gets no response.
     Drop,
 }
 

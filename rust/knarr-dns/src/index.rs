@@ -21,7 +21,7 @@ pub struct Port {
 pub struct Endpoint {
     pub address: IpAddr,
     pub hostname: String,
-    /// Shared, because most endpoints of a Service have the same ports.
+    /// The endpoint's ports, shared because most endpoints of a Service have the same list.
     pub ports: Arc<[Port]>,
 }
 

@@ -47,7 +47,7 @@ struct Target<'a> {
 
 pub(crate) struct Zone<'a> {
     pub index: &'a Index,
-    /// In lower case, without the last dot.
+    /// The cluster domain, in lower case and without the trailing dot.
     pub domain: &'a str,
     /// The offset by which a name's records are rotated, for load balancing.
     pub rotation: u32,

@@ -131,7 +131,7 @@ pub enum TargetState {
     Gone,
 }
 
-/// The startup of a pod.
+/// When a pod was first seen and when it became Ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodStartup {
     pub key: String,

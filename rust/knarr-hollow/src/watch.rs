@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A watch that ends sooner than this counts as rejected.
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
 
-/// The state that many watches share.
+/// The counters, samples and concurrency limit shared by a set of watches.
 #[derive(Debug)]
 pub struct WatchStats {
     watching: AtomicUsize,

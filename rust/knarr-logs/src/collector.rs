@@ -34,7 +34,7 @@ struct TrackedLog {
     phase: Phase,
     source: Arc<Source>,
     format: Format,
-    /// None until the first segment could be created.
+    /// Appends to the log's last segment. None until the first segment is created.
     writer: Option<Writer>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Collector {
     batch: Batch,
 }
 
-/// The part of the collector that all logs share.
+/// The directory, catalog, encoder and limits used to write the segments of all logs.
 struct Output {
     directory: PathBuf,
     node: String,

@@ -32,7 +32,7 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    /// Returns None if the file is missing, or too short to have an id.
+    /// Opens a log file. Returns None if it is missing, or too short to have an id.
     pub fn open(path: &Path) -> io::Result<Option<LogFile>> {
         let Some(file) = ignore_not_found(File::open(path))? else { return Ok(None) };
         let mut head = [0; ID_BYTES];
@@ -66,7 +66,7 @@ fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
-/// All files that have records, oldest first.
+/// Opens the current and rotated files of a log, and returns those with records, oldest first.
 ///
 /// Opens the newest file first. A concurrent rotation renames files in the same direction, so a file may be seen twice,
 /// but is never missed.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::labels::Labels;
 
-/// A longer line is cut here. This bounds the memory for joining partial lines, and the size of a block.
+/// Lines are truncated to this many bytes, which bounds the size of a block and the memory for partial lines.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// The length limit of an image's or owner's name. The API accepts longer names, but no such image or owner exists.
@@ -37,7 +37,7 @@ pub struct Line<'a> {
     pub stream: Stream,
     /// The line had more than [`LINE_BYTES_MAX`].
     pub truncated: bool,
-    /// Any bytes but a newline.
+    /// The line's content, which has no newline and need not be UTF-8.
     pub text: &'a [u8],
 }
 
@@ -45,7 +45,7 @@ pub struct Line<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Source {
-    /// Not stored: the store fills it in, so that old lines show the new name of a renamed node.
+    /// The node's current name. Filled in by the store and not saved, because nodes can be renamed.
     #[serde(skip)]
     pub node: String,
     pub namespace: String,

@@ -17,7 +17,7 @@ const LOSSES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {
-    /// Older than the retention. Only counted.
+    /// The lines exceeded the retention time. Counted, but not reported in searches.
     Expired,
     /// Cut at the length limit. Only counted, because the line itself is marked.
     Truncated,
@@ -30,13 +30,13 @@ pub enum Reason {
     Damaged,
 }
 
-/// Lines that are missing from a result.
+/// A notice that lines are missing from a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// None if the segment is too damaged to identify its source.
     pub source: Option<Arc<Source>>,
     pub reason: Reason,
-    /// 0 if the number is not known.
+    /// The number of lost lines, or 0 if unknown.
     pub lines: u64,
 }
 

@@ -41,7 +41,7 @@ pub enum Progress {
     CaughtUp,
 }
 
-/// The number of the next line of each log. The default is before all lines.
+/// The next line number to read in each log. By default, every log is read from its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Positions(BTreeMap<u64, u64>);
 
@@ -133,7 +133,7 @@ impl Scanner {
     }
 }
 
-/// The blocks and the whole source of a segment. None if the filter does not select it.
+/// Opens a segment's blocks and loads its full source. Returns None if the filter excludes the segment.
 pub(crate) fn open_if_selected(
     store: &Store,
     segment: &Segment,

@@ -58,8 +58,8 @@ enum Stage {
 }
 
 impl Search {
-    /// `tail` selects only the last lines, at most [`TAIL_LINES_MAX`]. `limit` caps the number of lines returned. With
-    /// `follow`, new lines come after the stored lines.
+    /// Creates a search. `tail` selects only the last lines, at most [`TAIL_LINES_MAX`]. `limit` caps the number of
+    /// lines returned. With `follow`, new lines come after the stored lines.
     pub fn new(store: Arc<Store>, mut filter: Filter, tail: Option<u64>, limit: Option<u64>, follow: bool) -> Search {
         // Hide expired lines, which stay on disk until the newest line of their segment expires.
         filter.since = filter.since.max(Some(now().saturating_sub(store.max_age)));
@@ -211,7 +211,7 @@ impl Output {
         Output { left: u64::MAX, ..Output::default() }
     }
 
-    /// The records since the last call.
+    /// Takes the encoded records that were written since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.bytes)
     }

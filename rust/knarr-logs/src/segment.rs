@@ -75,7 +75,7 @@ pub(crate) struct Segment {
 }
 
 pub(crate) enum LoadResult {
-    /// `preamble.cursor` is that of the last block. `cut`: bytes after it were unreadable, and have been removed.
+    /// A readable segment. `preamble.cursor` is the last block's; `cut` is set if a damaged tail was truncated.
     Intact {
         segment: Segment,
         preamble: Box<Preamble>,
@@ -139,7 +139,7 @@ impl Segment {
         if self.line_count() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
     }
 
-    /// The source with all details, from the segment's open file.
+    /// Reads the full source metadata from the preamble of the segment's open file.
     pub fn read_source(&self, file: &File) -> io::Result<Source> {
         let mut bytes = Vec::new();
         read_preamble(file, &mut bytes)?.ok_or(io::ErrorKind::InvalidData)?;

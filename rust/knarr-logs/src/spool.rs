@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Longer text is spilled to disk. This is the size of one containerd or Docker record.
+/// Text with more bytes than this is spilled to disk. Equals the size of one containerd or Docker record.
 const MEMORY_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Default)]

@@ -59,7 +59,7 @@ pub struct Store {
     /// The collector and the directory's lock file. None after `close`.
     collector: Mutex<Option<(Collector, File)>>,
     problem: Mutex<String>,
-    /// The thread ends when the sender is dropped.
+    /// The collector thread, and a sender that stops it when dropped.
     thread: Mutex<Option<(mpsc::Sender<()>, JoinHandle<()>)>>,
 }
 

@@ -16,7 +16,7 @@ use crate::line::{LINE_BYTES_MAX, Line, NANOS_PER_SECOND, Stream, now};
 use crate::record::{Format, Parser, Record};
 use crate::spool::Spool;
 
-/// Bytes of a file that make one block. Larger blocks compress better, but a search holds one for each container.
+/// The number of file bytes read per block. Larger blocks compress better, but take more memory in a search.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Room for the time and the tags before the text of a record.
 const RECORD_HEAD_BYTES: usize = 256;
@@ -79,7 +79,7 @@ pub(crate) struct Tail {
     path: PathBuf,
     format: Format,
     parser: Parser,
-    /// None until the cursor has been found in the files.
+    /// The read position. None until the saved cursor has been located in the files.
     at: Option<Position>,
     streams: [StreamState; 2],
     time: i64,
@@ -155,7 +155,7 @@ impl Tail {
         self.at.map_or(0, |at| at.offset)
     }
 
-    /// The file to read from, and the newer ones.
+    /// Opens the file at the read position and all newer files.
     fn locate_files(&mut self, batch: &mut Batch, outcome: &mut ReadOutcome) -> io::Result<Vec<LogFile>> {
         if let Some(at) = self.at
             && let Some(current) = LogFile::open(&self.path)?

@@ -15,7 +15,7 @@ use crate::files::{read_at, write_atomically};
 use crate::line::Source;
 use crate::segment::{Preamble, Segment, SegmentId};
 
-/// A block with less text is merged with its neighbours, up to `MERGED_BYTES`.
+/// Blocks with fewer bytes of text than this are merged with their neighbours, up to `MERGED_BYTES`.
 const SMALL_BYTES: usize = 128 << 10;
 const MERGED_BYTES: usize = 384 << 10;
 /// The line limit of a merged block. Every line costs a search memory and time, however short it is.

@@ -49,7 +49,7 @@ pub struct Class {
 pub struct StateVersion {
     /// Counts changes that may make room for any pod.
     pub openings: u64,
-    /// The `Rules::serial` of the pod's inter-pod rules.
+    /// The `InterPodRules::serial` of the pod's inter-pod rules.
     pub rules: u64,
     /// Counts the changes of those rules' tallies.
     pub changes: u64,
@@ -87,12 +87,12 @@ impl PreemptionCosts {
 /// Maximum entries in a `FailureCache`. Each set of inter-pod rules takes one entry.
 const CACHED_FAILURES_MAX: usize = 256;
 
-/// Messages for pods that fit nowhere, so that equal pods are not examined again.
+/// Caches why pods were unschedulable, so that equivalent pods skip the search.
 #[derive(Debug, Default)]
 pub struct FailureCache(HashMap<u64, (StateVersion, i64, String)>);
 
 impl FailureCache {
-    /// The message for a pod of this priority.
+    /// Returns the cached failure message, if it is still valid and applies to this priority.
     pub fn get(&self, current_version: StateVersion, priority: i64) -> Option<&str> {
         let (at, highest, message) = self.0.get(&current_version.rules)?;
         (*at == current_version && priority <= *highest).then_some(message)

@@ -160,7 +160,7 @@ fn read_options(object: &Value) -> Result<Options, Vec<Problem>> {
     if problems.is_empty() { Ok(Options { profiles }) } else { Err(std::mem::take(problems)) }
 }
 
-/// Reads a profile. If it is `alone`, it needs no name.
+/// Reads a profile. `alone` means that it is the only profile, whose name is optional.
 fn read_profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
     let mut profile = Profile::default();
     if !alone && field.value.get("schedulerName").is_none() {

@@ -43,7 +43,7 @@ impl Host<'_> {
 /// The length of the log of node changes. A class that is further behind rebuilds its bitmap.
 const CHANGES_MAX: usize = 4096;
 
-/// Every node, by column.
+/// The properties of all nodes, as one array per property, indexed by ordinal.
 #[derive(Clone, Debug, Default)]
 pub struct Nodes {
     pub live: FixedBitSet,

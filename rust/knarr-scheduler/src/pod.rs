@@ -56,7 +56,7 @@ pub enum VolumeAffinity {
     Missing,
 }
 
-/// The part of a pod's spec that is about other pods.
+/// A pod's inter-pod affinity and topology spread settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InterPodSpec {
     pub terms: Vec<AffinityTerm>,

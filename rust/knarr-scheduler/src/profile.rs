@@ -75,10 +75,10 @@ pub struct Profile {
 pub struct InterPodSettings {
     /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
     pub hard_affinity_weight: i64,
-    /// Pods without preferences ignore those of others (`ignorePreferredTermsOfExistingPods`).
+    /// Whether pods without preferred terms ignore other pods' terms (`ignorePreferredTermsOfExistingPods`).
     pub ignore_preferences_of_others: bool,
     pub default_constraints: Vec<Constraint>,
-    /// The default constraints are kube-scheduler's own.
+    /// Whether `default_constraints` are the built-in defaults rather than configured.
     pub system_defaults: bool,
 }
 

@@ -61,7 +61,7 @@ struct QueuedPod {
 pub struct Queue {
     waiting: HashMap<Key, QueuedPod>,
     active: BTreeMap<Position, Key>,
-    /// Ordered by time and sequence number, like `parked`.
+    /// The pods in back-off, ordered by its end and their sequence number.
     backing_off: BTreeMap<(Instant, u64), Key>,
     parked: BTreeMap<(Instant, u64), Key>,
     /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.

@@ -32,7 +32,7 @@ use crate::{HashMap, HashSet};
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
-/// The number of tallies up to which unused tallies are kept.
+/// Unused tallies are dropped only when there are more tallies than this.
 const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.
@@ -51,7 +51,7 @@ pub enum CountedPods {
 pub struct TallyDefinition {
     pub pods: CountedPods,
     pub topology: Str,
-    /// Each node with the topology's label is a domain.
+    /// Whether each node with the topology label is a separate domain.
     pub by_node: bool,
     pub node_filter: NodeFilter,
     pub skew: Option<Skew>,
@@ -81,15 +81,15 @@ pub struct SoftConstraint {
 pub struct Rules {
     /// A unique id of this rule set; 0 if the set is empty.
     pub serial: u64,
-    /// The node's domain must contain matching pods.
+    /// Tallies for required affinity: the node's domain must contain matching pods.
     pub affinity: Vec<TallyId>,
     /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
     pub matches_own_terms: bool,
-    /// There must be no pods that the pod's own terms exclude.
+    /// Tallies for the pod's own anti-affinity, which must be zero in the node's domain.
     pub anti_affinity: Vec<TallyId>,
-    /// There must be no pods whose terms exclude this one.
+    /// Tallies of pods with anti-affinity to this pod, which must be zero in the node's domain.
     pub existing_anti_affinity: Vec<TallyId>,
-    /// The domain must not have too many pods already.
+    /// Tallies for hard spread constraints: the node's domain must stay within the skew limit.
     pub spread: Vec<TallyId>,
 }
 
@@ -126,7 +126,7 @@ pub struct Preferences {
     /// Tallies for affinity scoring, each with its weight per counted pod.
     pub weighted: Vec<(i64, TallyId)>,
     pub soft_spread: Vec<SoftConstraint>,
-    /// Nodes without one of the topology labels are not scored.
+    /// Whether a node needs all topology labels to get a spread score.
     pub all_labels: bool,
 }
 

@@ -86,7 +86,7 @@ pub struct PendingAssignment {
     pub reservations: Vec<Reservation>,
 }
 
-/// A pod has lost the node that was chosen for it, and is tried again.
+/// A failed assignment. The pod is scheduled again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub assignment: Assignment,

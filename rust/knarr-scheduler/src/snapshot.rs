@@ -36,7 +36,7 @@ pub struct Snapshot {
 /// The results of one `decide` call, indexed by each pod's position in the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decisions {
-    /// The nodes, by their position in `Snapshot::nodes`.
+    /// Each pod's node, as an index into `Snapshot::nodes`.
     pub nodes: Vec<Option<u32>>,
     /// Why pods have no node.
     pub reasons: BTreeMap<usize, String>,

@@ -24,7 +24,7 @@ pub struct State {
 /// A pod that needs a node, as the filters see it.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// The position of the pod's profile.
+    /// The index of the pod's profile in the scheduler's list.
     pub profile: usize,
     pub family: FamilyId,
     pub constraints: Arc<SchedulingConstraints>,

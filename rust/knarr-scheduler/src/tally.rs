@@ -40,7 +40,7 @@ pub struct Skew {
     pub domains_min: i64,
 }
 
-/// The pods per domain.
+/// The number of matching pods in each topology domain.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub column: usize,
@@ -59,7 +59,7 @@ pub struct Tally {
     lowest: i64,
     domains: usize,
     version: u64,
-    /// Grows with every change.
+    /// A counter that is incremented whenever the counts change.
     pub changes: u64,
     /// Pods that may fit once more pods are counted.
     pub waiting: HashSet<Key>,

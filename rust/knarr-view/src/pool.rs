@@ -56,7 +56,7 @@ pub struct Pool {
 const HASH: FixedState = FixedState::with_seed(0);
 
 impl Pool {
-    /// The atom of a text; increments its reference count.
+    /// Interns a text, increments its reference count, and returns its atom.
     pub fn intern(&mut self, text: &[u8]) -> Atom {
         let hash = HASH.hash_one(text);
         let entries = &self.entries;

@@ -10,7 +10,7 @@ pub struct Record {
     pub namespace: Atom,
     pub name: Box<str>,
     pub revision: u64,
-    /// The first two are always labels and owners, then the declared fields in order.
+    /// The interned field values: labels, owners, then the declared fields in order.
     pub slots: Box<[Atom]>,
     /// The list generation in which the object was last seen. Finishing a newer list removes the record.
     pub(crate) list_generation: u32,

@@ -239,7 +239,7 @@ impl View {
         Ok(self.counts.len() - 1)
     }
 
-    /// The records of a controller as groups, in any order.
+    /// Returns the grouped counts of a controller's records, in any order. `number` comes from `count_by`.
     pub fn groups(&self, number: usize, controller: &Uid) -> impl Iterator<Item = Group<'_>> {
         self.counts.get(number).into_iter().flat_map(move |counts| counts.groups(controller))
     }

@@ -120,7 +120,7 @@ pub fn is_zero(value: &Val<'_>) -> bool {
         Val::Null | Val::Bool(false) | Val::Int(0) | Val::Uint(0) | Val::Duration(0) => true,
         Val::Double(d) => *d == 0.0,
         Val::Time(t) => t.utc.seconds == -62_135_596_800 && t.utc.nanos == 0,
-        // A schema-typed list or map is never zero, even if it is empty.
+        // A schema-typed list or map never counts as a zero value, even if it is empty.
         declared if declared.is_schema_typed() => false,
         _ => value.size() == Some(0),
     }

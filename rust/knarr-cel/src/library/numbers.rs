@@ -154,7 +154,7 @@ pub fn convert<'a>(to: &str, value: &Val<'a>) -> Result<Val<'a>> {
     })
 }
 
-/// `string(x)`; None if there is no such conversion.
+/// Evaluates `string(x)`. Returns None if the value's type cannot be converted.
 pub fn to_string(value: &Val<'_>) -> Result<Option<Arc<str>>> {
     Ok(Some(match value {
         Val::Str(s) | Val::Type(s) => Arc::from(&**s),

@@ -65,7 +65,7 @@ pub enum CostRule {
 
 #[derive(Debug)]
 pub struct Overload {
-    /// Called as `target.function()`; the target is the first argument.
+    /// Whether the function is called as `target.function()`. The target is then the first of `args`.
     pub member: bool,
     pub args: Vec<Type>,
     pub result: Type,

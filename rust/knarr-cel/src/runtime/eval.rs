@@ -288,7 +288,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(map.into())
     }
 
-    /// Wraps the result of an optional lookup, which is charged only if it found a value.
+    /// Charges one unit if an optional lookup found a value, and returns the result unchanged.
     fn charge_if_present(&mut self, found: Result<Val<'a>>) -> Result<Val<'a>> {
         let found = found?;
         self.charge(u64::from(matches!(found, Val::Optional(Some(_)))))?;

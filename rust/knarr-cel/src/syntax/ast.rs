@@ -32,7 +32,7 @@ pub enum Node {
     Invalid,
     Literal(Literal),
     Ident(Str),
-    /// The name of a type as a value: `type(1) == int`. The checker makes these.
+    /// A type name used as a value, such as `int` in `type(1) == int`. Created by the type checker.
     TypeName(Str),
     /// `operand.field`, or `has(operand.field)` if `test`.
     Select {
@@ -169,7 +169,7 @@ impl Ast {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }
 
-    /// The fields that are selected from a variable.
+    /// Returns each `field` for which the expression contains `variable.field`.
     pub fn selected_fields_of(&self, variable: &str) -> Vec<Str> {
         let is_it = |id: Id| matches!(self.node(id), Node::Ident(ident) if ident == variable);
         let selected = self.nodes.iter().filter_map(|(node, _)| match node {

@@ -2,10 +2,10 @@
 
 /// At most this many errors are printed; the others are only counted.
 const PRINTED_MAX: usize = 100;
-/// Longer source lines are not printed below their errors.
+/// Source lines with more bytes than this are left out of error messages.
 const LINE_BYTES_MAX: usize = 16_384;
 
-/// One error. `at` is an offset in code points, or None if the error is about the whole expression.
+/// A compile error. `at` is an offset in code points, or None if the error is about the whole expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issue {
     pub at: Option<u32>,

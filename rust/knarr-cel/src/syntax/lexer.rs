@@ -37,7 +37,7 @@ struct Lexer<'a> {
     at: usize,
 }
 
-/// Splits the text into tokens, the last of which is [`Kind::End`].
+/// Splits the text into tokens, the last of which is [`TokenKind::End`].
 pub fn tokenize(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
     let mut lexer = Lexer { text, at: 0 };
     let mut tokens = Vec::new();
@@ -70,7 +70,7 @@ impl Lexer<'_> {
         from + self.text.get(from..).unwrap_or(&[]).iter().take_while(|c| accept(**c)).count()
     }
 
-    /// Moves to the next token; false at the end.
+    /// Skips whitespace and comments. Returns false at the end of the text.
     fn skip_blank(&mut self) -> bool {
         loop {
             self.at = self.scan_while(self.at, |c| matches!(c, ' ' | '\t' | '\r' | '\n' | '\u{c}'));

@@ -150,8 +150,8 @@ fn apply_filter(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
     ast.add_call(at, "_?_:_", &[filter, step, so_far])
 }
 
-/// `target.optMap(x, body)` is `target.hasValue() ? optional.of(body with x = target.value()) : optional.none()`.
-/// optFlatMap's body is an optional already.
+/// Expands `t.optMap(x, body)` to `t.hasValue() ? optional.of(body) : optional.none()`, with `x` bound to `t.value()`.
+/// `optFlatMap` omits `optional.of`, because its body is already optional.
 fn expand_optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id, body: Id) -> Result<Id, Issue> {
     let Node::Ident(variable) = ast.node(name).clone() else {
         let message = format!("{function}() variable name must be a simple identifier");

@@ -61,7 +61,7 @@ struct Parser<'a> {
     recovering: bool,
 }
 
-/// Returns the tree and its root, or None after adding to `issues`.
+/// Parses an expression into a tree and its root. On errors, adds them to `issues` and returns None.
 pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
     let text: Vec<char> = source.chars().collect();
     if text.len() > SOURCE_CHARS_MAX {
@@ -237,7 +237,7 @@ impl Parser<'_> {
         self.parse_member()
     }
 
-    /// After `!`, ANTLR reports any token that cannot start an expression as extraneous.
+    /// Reports the invalid token after `!` as extraneous, as ANTLR does, and skips the invalid expression.
     fn recover_negation(&mut self) -> ParseResult {
         self.syntax_error(&format!(
             "extraneous input '{}' expecting {{'[', '{{', '(', '.', '-', '!', {START_TOKENS}",

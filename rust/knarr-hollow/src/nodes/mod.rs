@@ -35,7 +35,7 @@ const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
 const FIRST_ADDRESS: u32 = 0x0AF4_0002; // 10.244.0.2
 const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
-/// The properties of the nodes. In all texts `$N` is the node's number.
+/// The settings of the hollow nodes. In every template, `$N` stands for the node's number.
 pub struct NodeOptions {
     pub name: Template,
     /// The labels of each node's Lease, as a JSON object.
@@ -171,7 +171,7 @@ impl Nodes {
         self.fleet.nodes.read().len()
     }
 
-    /// The renewals since the last call; a sample's number is that of the node.
+    /// Takes the Lease renewal samples since the last call. Each sample's `number` identifies the node.
     pub fn take_samples(&self) -> Vec<Sample> {
         self.fleet.stats.samples.take()
     }
@@ -414,7 +414,7 @@ impl Fleet {
             self.now_rfc3339()
         );
         let patch = Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
-        // A lost report is repeated in the next round.
+        // Ignore errors: the status is reported again in the next round.
         let _ = send(node.client(), &patch).await;
     }
 }

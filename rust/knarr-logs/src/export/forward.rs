@@ -7,7 +7,7 @@ use super::{NumberedLine, as_utf8, kubernetes_fields};
 use crate::line::{NANOS_PER_SECOND, Source};
 
 const TRUE: u8 = 0xc3;
-/// An extension of eight bytes, of type 0: seconds and nanoseconds.
+/// The MessagePack header of Fluentd's EventTime: extension type 0, with eight bytes for seconds and nanoseconds.
 const EVENT_TIME: [u8; 2] = [0xd7, 0];
 
 pub(super) fn encode<'a>(tag: &str, id: &str, lines: impl ExactSizeIterator<Item = NumberedLine<'a>>) -> Vec<u8> {

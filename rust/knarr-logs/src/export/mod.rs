@@ -24,7 +24,7 @@ use crate::store::Store;
 const BATCH_BYTES: usize = 768 << 10;
 /// The estimated encoded size of a line, excluding its text and source.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// A namespace sends at most this much in a round, so that the others get their turn.
+/// A namespace that has sent this many bytes in a round is deferred to the next round.
 const ROUND_SHARE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Export {
         self.reader = Reader::resume(self.store.clone(), self.acknowledged.clone());
     }
 
-    /// The positions after the last acknowledged batch.
+    /// Serializes the positions after the last acknowledged batch as JSON.
     pub fn saved_positions(&self) -> serde_json::Result<Vec<u8>> {
         serde_json::to_vec(&self.acknowledged)
     }
@@ -124,7 +124,7 @@ impl Export {
 struct Batch {
     entries: Vec<Entry>,
     texts: Vec<u8>,
-    /// Whether the encoding has the source in each line.
+    /// Whether the encoding repeats the source's metadata for every line.
     repeats_sources: bool,
     /// The encoded size of each source, by its address.
     source_bytes: HashMap<usize, usize>,

@@ -65,7 +65,7 @@ pub(super) struct KeyValue {
     value: AnyValue,
 }
 
-/// Exactly one field is set.
+/// An attribute value or log body. Exactly one field is set.
 #[derive(Message)]
 pub(super) struct AnyValue {
     #[prost(string, optional, tag = "1")]

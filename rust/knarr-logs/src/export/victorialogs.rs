@@ -146,7 +146,7 @@ impl VictoriaLogsQuery {
         kubernetes.pod_id, kubernetes.container_name, kubernetes.container_image, knarr.attempt, knarr.owners, \
         knarr.labels, knarr.component, knarr.line, knarr.base64, knarr.empty, knarr.truncated";
 
-    /// `node` limits the search to one node, unless it is empty.
+    /// Creates a query for the logs of `node`, or of all nodes if it is empty.
     pub fn new(filter: Filter, node: String) -> VictoriaLogsQuery {
         VictoriaLogsQuery { filter: Arc::new(filter), node }
     }

@@ -10,7 +10,7 @@ use super::{LIST_MAX, label, list_field};
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// One constraint of a pod.
+/// A topology spread constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Constraint {
     pub max_skew: i64,

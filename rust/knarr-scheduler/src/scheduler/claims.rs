@@ -26,12 +26,12 @@ pub(super) struct Binding {
 /// How many members of a gang wait to be bound, and whether their volumes are ready.
 struct GangReadiness {
     members: usize,
-    /// All of their claims have volumes.
+    /// Whether the claims of all waiting members are bound.
     ready: bool,
 }
 
 impl Failure {
-    /// The pod's volumes could not be bound.
+    /// Creates the failure for a pod whose volumes could not be bound.
     pub fn from_volume_error(assignment: Assignment, why: &str) -> Self {
         Failure { assignment, message: format!("running PreBind plugin \"VolumeBinding\": {why}") }
     }

@@ -15,7 +15,7 @@ use crate::state::Request;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeResult {
     pub node: Str,
-    /// Why it did not fit.
+    /// Why the filters rejected the node.
     pub reasons: Vec<String>,
     /// The weighted scores by plugin.
     pub scores: Vec<(Str, i64)>,

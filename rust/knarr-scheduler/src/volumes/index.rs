@@ -16,7 +16,7 @@ use crate::HashMap;
 use crate::pod::label;
 use crate::pod::spread::HOSTNAME;
 
-/// Size and name.
+/// The size and name of a volume or capacity.
 pub type Entry = (Quantity, Str);
 
 #[derive(Clone, Debug, Default)]

@@ -27,7 +27,7 @@ pub struct Reservation {
     pub volume: Option<Identity>,
     /// Whether a patch is needed. False if the choice is stored, or is being written for another pod.
     writes: bool,
-    /// The volume did not name the claim before.
+    /// Whether the scheduler chose the volume, which was not pre-bound to the claim.
     by_controller: bool,
 }
 
