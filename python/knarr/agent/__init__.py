@@ -90,8 +90,7 @@ def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | N
 def remove_node(
     data_dir: str, cri: str | None, node_name: str, docker: str | None = None, cni_bin_dir: str | None = None
 ) -> None:
-    """The part of `knarr down` after the agent has stopped: removes pods, mounts, cgroups, links and knarr's own
-    containerd.
+    """Remove the pods, mounts, cgroups, links and knarr's containerd, after `knarr down` has stopped the agent.
 
     Blocks; repeating it is harmless. Raises AgentError.
     """
@@ -110,8 +109,7 @@ def remove_node(
 
 
 def end_lost_node(data_dir: str, node: str) -> None:
-    """Remove the node with this id, whose data was deleted, from the network namespace that it used. Blocks. Raises
-    OSError."""
+    """Remove the pods and network of a node whose data was deleted. `node` is its id. Blocks. Raises OSError."""
     from .node import lost_node
 
     lost_node.remove_lost_node(node_config(data_dir, "", ""), node)

@@ -23,7 +23,7 @@ from .parts import Parts, build_parts
 log = logging.getLogger(__name__)
 
 SLOW_SECONDS = 15.0
-"""After this long, the agent logs what its start is waiting for."""
+"""A startup step that takes longer than this is logged."""
 
 
 class Agent:

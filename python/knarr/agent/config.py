@@ -14,7 +14,7 @@ from knarr.logs.settings import LogSettings
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""
 LEVEL = "v1.34.2"
-"""The Kubernetes level this agent serves; reported as nodeInfo.kubeletVersion."""
+"""The Kubernetes version that this agent implements. It is reported as nodeInfo.kubeletVersion."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,12 +40,12 @@ class AgentConfig:
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None
-    pki_dir: Path | None = None  # The metrics show when its certificates expire.
+    pki_dir: Path | None = None  # the certificates whose expiry the metrics report
     renewal_failures: Path | None = None  # a file with the number of failed certificate renewals
     labels: Mapping[str, str] = field(default_factory=dict)  # They are set at every start.
     taints: Sequence[Mapping[str, str]] = ()  # They are set only on a new Node.
     max_pods: int = 110
-    system_reserved_memory: int = 100 << 20  # It applies unless eviction_hard has memory.available.
+    system_reserved_memory: int = 100 << 20  # withheld from pods, unless eviction_hard sets memory.available
     resolv_conf: Path = Path("/etc/resolv.conf")
     dns_stub_domains: Mapping[str, Sequence[tuple[str, int]]] = field(default_factory=dict)
     log_max_bytes: int = 10 << 20
@@ -67,7 +67,7 @@ class AgentConfig:
 
     @property
     def real(self) -> bool:
-        """Whether there are real containers."""
+        """Whether the runtime runs real containers instead of simulating them."""
         return self.runtime != "hollow"
 
     @property
@@ -83,7 +83,7 @@ class AgentConfig:
 
     @property
     def pods_dir(self) -> Path:
-        """Volumes, etc-hosts and termination messages, by pod uid."""
+        """The directory with each pod's volumes, hosts file and termination messages."""
         return self.data_dir / "agent" / "pods"
 
     @property
@@ -93,12 +93,12 @@ class AgentConfig:
 
     @property
     def logs_dir(self) -> Path:
-        """CRI logs: NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log."""
+        """The directory of container logs: NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log."""
         return self.data_dir / "agent" / "logs"
 
     @property
     def log_store_dir(self) -> Path:
-        """The collected logs, which outlive their pods."""
+        """The directory of the log store, which keeps logs after their pods are gone."""
         return self.data_dir / "agent" / "log-store"
 
 

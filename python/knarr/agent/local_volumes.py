@@ -50,7 +50,7 @@ class Record:
 
     @classmethod
     def of(cls, spec: Mapping[str, Any]) -> Record:
-        """The details in the spec of a PersistentVolume."""
+        """Build a record from a PersistentVolume's spec."""
         claim = spec.get("claimRef") or {}
         return cls(
             claim=f"{claim.get('namespace', '')}/{claim['name']}" if claim.get("name") else "",
@@ -76,7 +76,7 @@ class LocalVolumes:
         self._lock = threading.Lock()
 
     def names(self) -> list[str]:
-        """The volumes that this node has had and not removed, whether or not they are there now."""
+        """List the recorded volumes, including those whose directory is missing."""
         return sorted(file.stem for file in self.records.glob("*.json"))
 
     def record(self, name: str) -> Record | None:
@@ -124,7 +124,7 @@ class LocalVolumes:
             is_recorded = self.record(name) is not None
             path = self._find_unique_directory(name)
             if path is None and not is_recorded and provisioned.is_dir():
-                path = provisioned  # the host has joined again with other directories
+                path = provisioned  # Use the original path: the host has rejoined with different directories.
             if path is None and (is_recorded or was_created):
                 raise self._missing_error(name, provisioned)
             if path is None:
@@ -146,7 +146,7 @@ class LocalVolumes:
                     self._save_record(path, record)
         if path is not None:
             tree.remove(path)
-        elif not self._is_gone(name, record):
+        elif not self._is_really_deleted(name, record):
             cause = f"the disk of {self.expected(name).parent} is not mounted, or was replaced"
             retain = f"""kubectl patch pv {name} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"""
             cure = f"mount it; if it is lost for good, run `{retain}` and `kubectl delete pv {name}`"
@@ -181,24 +181,24 @@ class LocalVolumes:
             f" itself. Only if the data is lost for good, start empty with `mkdir -p -m 777 {shlex.quote(str(path))}`",
         )
 
-    def _is_gone(self, name: str, record: Record | None) -> bool:
+    def _is_really_deleted(self, name: str, record: Record | None) -> bool:
         """Whether a missing volume is really deleted, and not on an unmounted disk."""
         if record is None:
             return not self._is_disk_absent()
         return bool(record.disk) and any(
-            _read(path.with_name(DISK_ID)) == record.disk for path in self._candidate_paths(name)
+            _read_text_or_empty(path.with_name(DISK_ID)) == record.disk for path in self._candidate_paths(name)
         )
 
     def _is_disk_absent(self) -> bool:
         """Whether VOLUMES-DIR does not exist, or has lost its id."""
         if self.directory == self.default:
             return False
-        had_id = _read(self.records / "volumes-dir") == str(self.directory)
+        had_id = _read_text_or_empty(self.records / "volumes-dir") == str(self.directory)
         return not ((self.directory / DISK_ID).exists() if had_id else self.directory.is_dir())
 
     def _register_volumes_dir(self) -> None:
         _ensure_disk_id(self.directory)
-        if _read(self.records / "volumes-dir") != str(self.directory):
+        if _read_text_or_empty(self.records / "volumes-dir") != str(self.directory):
             make_directory(self.records, 0o700)
             write_atomic(self.records / "volumes-dir", bytes(self.directory), 0o600)
 
@@ -229,13 +229,13 @@ class LocalVolumes:
 
 def _ensure_disk_id(directory: Path) -> str:
     """Return the disk id of a volumes directory, creating the id if it is missing."""
-    if not (found := _read(directory / DISK_ID)):
+    if not (found := _read_text_or_empty(directory / DISK_ID)):
         found = os.urandom(8).hex()
         write_atomic(directory / DISK_ID, found.encode())
     return found
 
 
-def _read(file: Path) -> str:
+def _read_text_or_empty(file: Path) -> str:
     try:
         return file.read_text(errors="replace")
     except (FileNotFoundError, NotADirectoryError):

@@ -272,7 +272,7 @@ def _prepare_host(config: AgentConfig, registries: Registries) -> None:
     for folder in (config.pods_dir, config.logs_dir):
         folder.mkdir(parents=True, exist_ok=True)
     config.pods_dir.chmod(0o750)
-    config.pods_dir.parent.chmod(0o700)  # It protects the logs and volumes below it, which are world-readable.
+    config.pods_dir.parent.chmod(0o700)  # Hide the world-readable logs and volumes from other users.
     if config.host_paths:
         kubelet_directories.make(config)
     if config.real:

@@ -16,7 +16,7 @@ SHARES = 4
 WATCHES_SHARE, WATCHES_MIN = 2000, 8
 """A namespace's maximum and guaranteed number of watches. The API server allows a node 10,000."""
 CONTAINERS_PER_POD, MOUNTS_PER_POD, POD_BYTES = 10, 100, 600 << 10
-"""A share is this amount times the node's capacity of pods. Linux allows 100,000 mounts."""
+"""A namespace's share is these amounts times the node's pod capacity. Linux allows 100,000 mounts."""
 
 
 class Pools:
@@ -25,13 +25,13 @@ class Pools:
     def __init__(self, memory: int = 0, max_pods: int = 110) -> None:
         pods = max(max_pods, 110)
         self.watches = FairBudget(SHARES * WATCHES_SHARE, WATCHES_SHARE, WATCHES_MIN)
-        self.object_bytes = _amount_pool(max(64 << 20, memory // 32))
-        self.file_bytes = _amount_pool(max(256 << 20, memory // 16))
-        self.pod_bytes = _amount_pool(max(pods * POD_BYTES, memory // 64))
-        self.finished_pod_bytes = _amount_pool(16 << 20)
+        self.object_bytes = _fair_budget(max(64 << 20, memory // 32))
+        self.file_bytes = _fair_budget(max(256 << 20, memory // 16))
+        self.pod_bytes = _fair_budget(max(pods * POD_BYTES, memory // 64))
+        self.finished_pod_bytes = _fair_budget(16 << 20)
         self.pod_reads = slots(1)
-        self.containers = _amount_pool(CONTAINERS_PER_POD * pods)
-        self.mounts = _amount_pool(MOUNTS_PER_POD * pods)
+        self.containers = _fair_budget(CONTAINERS_PER_POD * pods)
+        self.mounts = _fair_budget(MOUNTS_PER_POD * pods)
         self.loop_seconds = FairRate(1 / SHARES, burst=2.0)
         self.creations = slots(8)
         self.probe_rate = FairRate(3 * pods, burst=10 * pods)
@@ -40,7 +40,7 @@ class Pools:
         self.post_start_hooks, self.pre_stop_hooks = slots(3 * pods), slots(3 * pods)
 
 
-def _amount_pool(share: int) -> FairBudget:
+def _fair_budget(share: int) -> FairBudget:
     return FairBudget(SHARES * share, share, share // 64)
 
 

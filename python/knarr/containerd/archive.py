@@ -35,10 +35,10 @@ ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
 MANIFESTS = ("application/vnd.oci.image.manifest.v1+json", MANIFEST)
 INDEXES = ("application/vnd.oci.image.index.v1+json", f"{DOCKER}distribution.manifest.list.v2+json")
 DOCUMENT_BYTES_MAX = 8 << 20
-"""The largest manifest or configuration; containerd's own limit."""
+"""The size limit of a manifest or configuration, the same as containerd's."""
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
-PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
+ARCHITECTURES = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The image architectures that each machine type can run, the native architecture first."""
 SAVE_HINT = "create one with `docker save NAME:TAG`"
 _DOCKER_HUB = re.compile(r"^(index\.)?docker\.io/")
@@ -86,7 +86,7 @@ class Archive:
 
     def __init__(self, file: IO[bytes], where: str) -> None:
         self._file, self._where = file, where
-        self._names: dict[str, BlobLocation] = {}
+        self._tar_members: dict[str, BlobLocation] = {}
         self.blobs: dict[str, BlobLocation] = {}
         self.images: list[ArchivedImage] = []
 
@@ -137,9 +137,9 @@ class Archive:
 
     def read_metadata(self) -> None:
         """Read everything but the layers. Raises ArchiveError."""
-        self._names = self._index_tar_members()
+        self._tar_members = self._index_tar_members()
         self.blobs = {
-            ":".join(name.split("/")[1:]): part for name, part in self._names.items() if name.startswith("blobs/")
+            ":".join(name.split("/")[1:]): part for name, part in self._tar_members.items() if name.startswith("blobs/")
         }
         index, saved = self._read_json("index.json"), self._read_json("manifest.json")
         if index is None and saved is None:
@@ -169,7 +169,7 @@ class Archive:
         return found | {name: found[target] for name, target in links.items() if target in found}
 
     def _read_json(self, name: str) -> Any:
-        part = self._names.get(name)
+        part = self._tar_members.get(name)
         return json.loads(self.read(part)) if part is not None and part.size <= DOCUMENT_BYTES_MAX else None
 
     def _resolve_image(self, name: str, target: Descriptor) -> ArchivedImage:
@@ -233,7 +233,7 @@ class Archive:
         return f"{algorithm}:{summed.hexdigest()}"
 
     def _locate_file(self, name: str) -> BlobLocation:
-        part = self._names.get(posixpath.normpath(name))
+        part = self._tar_members.get(posixpath.normpath(name))
         if part is None:
             raise self._damage_error(f"{name} is missing")
         return part
@@ -314,4 +314,4 @@ def digest_of(data: bytes) -> str:
 
 def host_architectures() -> tuple[str, ...]:
     machine = platform.machine()
-    return PROCESSORS.get(machine, (machine,))
+    return ARCHITECTURES.get(machine, (machine,))

@@ -29,7 +29,7 @@ class NoSpace(Error):
 
 
 class ArchiveError(Error):
-    """A file is not an image archive, or not one for this machine. hint: what to do."""
+    """A file is not an image archive, or its images are for another architecture. hint: what to do."""
 
     def __init__(self, message: str, hint: str) -> None:
         super().__init__(message)

@@ -68,7 +68,7 @@ async def load(client: Connection, path: Path, progress: Callable[[int], None]) 
 
 
 async def _load_image(client: Connection, image: ArchivedImage, uploader: _BlobUploader) -> None:
-    """Send an image. A layer is unpacked while the next one is sent."""
+    """Upload and unpack an image. Each layer is unpacked while the next layer is uploaded."""
     chain = chain_ids(image.diff_ids)
     try:
         async with asyncio.TaskGroup() as tasks:

@@ -204,7 +204,7 @@ async def _stopped_by_node_cause(container: Container, ended: Object, severity: 
             text = f"{container} was stopped because its postStart hook failed"
             hint = "correct lifecycle.postStart"
             return await container.cause(severity, "HookFailed", text, event.message, history, hint=hint)
-        if event.reason == "Killing" and (probe := _fatal_probe(container, event, events)):
+        if event.reason == "Killing" and (probe := _probe_that_caused_kill(container, event, events)):
             text = f"{container} was stopped after its {probe} probe failed"
             hint = "correct the probe or the application; if it starts slowly, "
             hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
@@ -218,7 +218,7 @@ async def _stopped_by_node_cause(container: Container, ended: Object, severity: 
     return None
 
 
-def _fatal_probe(container: Container, killing: Event, events: list[Event]) -> str:
+def _probe_that_caused_kill(container: Container, killing: Event, events: list[Event]) -> str:
     """The probe that led to this Event, or "". If nothing is restarted, a kubelet stops the whole pod, and the Event
     gives no reason."""
     if match := re.search(r"failed (liveness|startup) probe", killing.message):
@@ -252,10 +252,10 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     probe = "startup" if "startupProbe" in container.spec and not status.get("started") else "readiness"
     if (settings := container.spec.get(f"{probe}Probe")) is None:
         return causes
-    grace_seconds = _probe_seconds(settings)
+    grace_seconds = _probe_deadline_seconds(settings)
     if probe == "readiness" and "startupProbe" in container.spec:  # readiness probes wait for the startup probe
         has_failed = any(each.message.startswith("Readiness") for each in await container.events())
-        grace_seconds += 0 if has_failed else _probe_seconds(container.spec["startupProbe"])
+        grace_seconds += 0 if has_failed else _probe_deadline_seconds(container.spec["startupProbe"])
     if inquiry.severity(since, grace_seconds) == "progressing":
         text = f"{container} has not passed its {probe} probe yet"
         cause = await container.cause("progressing", "Starting", text)
@@ -268,7 +268,7 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     return [*causes, cause]
 
 
-def _probe_seconds(probe: Object) -> int:
+def _probe_deadline_seconds(probe: Object) -> int:
     """How long a container may take to pass the probe."""
     return int(probe.get("initialDelaySeconds", 0) + probe["periodSeconds"] * (probe["failureThreshold"] + 1))
 

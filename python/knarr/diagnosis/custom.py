@@ -13,9 +13,9 @@ from knarr.diagnosis.objects import conditions_of, is_outdated, namespace_of, re
 from knarr.diagnosis.wording import format_names
 from knarr.diagnosis.workloads import controller_uid
 
-#: The condition types with a known polarity. For other types, True could be good or bad.
-_SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
-_HEALTHY_CONDITIONS: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
+#: The condition types whose meaning is known. For other types, True could be good or bad.
+_READY_TYPES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
+_HEALTHY_CONDITIONS: Final = (*_READY_TYPES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 _UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
 _OWNED_RESOURCES: Final = (
     resources.DEPLOYMENTS,
@@ -50,7 +50,7 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
         elif type_ in _HEALTHY_CONDITIONS and status != "True":
             severity = inquiry.severity(each.get("lastTransitionTime"), START_SECONDS)
             causes.append(inquiry.cause(severity, "Condition", text, where, details))
-        elif type_ in _SUMMARIES:
+        elif type_ in _READY_TYPES:
             good.append(f"{type_}=True")
     if causes:
         summary = "its conditions show trouble"

@@ -14,8 +14,8 @@ from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, h
 from knarr.diagnosis.objects import at, condition, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.wording import command, format_names
 
-#: What the finalizers of Kubernetes' own controllers wait for. Removing one by hand loses data or leaks resources.
-_BUILT_IN: Final = {
+#: The hints for Kubernetes' own finalizers. None suggests removing the finalizer, which loses data or leaks resources.
+_BUILT_IN_FINALIZER_HINTS: Final = {
     "kubernetes.io/pvc-protection": "delete the pods that use it",
     "kubernetes.io/pv-protection": "delete the claim that is bound to it",
     "external-provisioner.volume.kubernetes.io/finalizer": (
@@ -56,7 +56,7 @@ async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
             f"the deletion of a {item['kind']} waits for the finalizer {finalizer}",
             ref_of(item),
             f"{title(item)} was deleted {inquiry.age(deleted)} ago",
-            hint=_BUILT_IN.get(finalizer, hint),
+            hint=_BUILT_IN_FINALIZER_HINTS.get(finalizer, hint),
             identity=finalizer,
         )
         if finalizer == "kubernetes.io/pvc-protection" and cause.is_new:

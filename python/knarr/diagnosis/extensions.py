@@ -1,4 +1,4 @@
-"""What the API server calls: admission webhooks and aggregated APIs."""
+"""Checks admission webhooks and aggregated APIs."""
 
 from __future__ import annotations
 

@@ -38,8 +38,8 @@ class Cause:
     evidence: list[str]
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
-    related: list[Cause] = field(default_factory=list)  # other causes that were found with that evidence
-    is_new: bool = True  # False once it is found again; only a new cause is worth requests for more evidence
+    related: list[Cause] = field(default_factory=list)  # underlying causes, reported with each duplicate
+    is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
 
     def finding(self) -> Finding:
         affected = sorted(self.affected, key=lambda each: each.kind == "Pod")
@@ -130,7 +130,7 @@ class Inquiry:
         return self._by_object.get((reason, where), [])
 
     def missing(self, resource: Resource, name: str, namespace: str, *evidence: str, hint: str) -> Cause:
-        """Record the cause that a referenced object does not exist."""
+        """Record that a referenced object does not exist."""
         where = ref_to(resource, name, namespace)
         message = f"{resource.kind} {name} does not exist"
         return self.cause("error", f"Missing{resource.kind}", message, where, *evidence, hint=hint)

@@ -74,7 +74,7 @@ class PodIndex:
             ports=self._intern(tuple(ports)),
             claims=tuple(claims_of(item)),
             requests=self._intern(tuple(pod_total(spec, "requests").items())),
-            encoded=json_dumps(item) if self._is_suspect(item, ready) else b"",
+            encoded=json_dumps(item) if self._needs_full_check(item, ready) else b"",
         )
         self.pods.append(pod)
 
@@ -111,7 +111,7 @@ class PodIndex:
         known: T = self._values.setdefault(value, value)
         return known
 
-    def _is_suspect(self, item: Object, ready: bool) -> bool:
+    def _needs_full_check(self, item: Object, ready: bool) -> bool:
         status = item.get("status") or {}
         if "deletionTimestamp" in item["metadata"]:
             return True

@@ -1,4 +1,4 @@
-"""A pod, in the order of its life: scheduling, its node, volumes and sandbox, containers, readiness, its end."""
+"""Checks a pod in lifecycle order: scheduling, node, volumes and sandbox, containers, readiness, termination."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _node_limit_causes(inquiry: Inquiry, pod: Object, severity: Severity, what: str) -> list[Cause]:
-    """Detect a limit of knarr's agent that lets no `what` start. Some limits are reported only by an Event."""
+    """Detect a NodeLimitExceeded wait in the status or in Events. `what` is the kind of container that waits."""
     reason = "NodeLimitExceeded"
     if at(pod, "status", "reason") == reason:
         report = pod["status"].get("message")
@@ -210,7 +210,7 @@ async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """Explain a terminating pod. deletionTimestamp ends the grace period, which the node zeroes once the pod stops."""
+    """Explain a terminating pod. A grace period of 0 means that the node is done and only finalizers remain."""
     metadata, name, where = pod["metadata"], name_of(pod), await inquiry.workload_of(pod)
     if not metadata.get("deletionGracePeriodSeconds") and metadata.get("finalizers"):
         return await finalizer_causes(inquiry, pod)

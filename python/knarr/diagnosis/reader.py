@@ -1,4 +1,4 @@
-"""All requests of a diagnosis. Each is sent once, and one that fails is recorded as something unchecked.
+"""Sends and caches all API requests of a diagnosis. A failed request is listed in the report as "not checked".
 
 A method returns None for what cannot be read. Checks must not take that for an object that is missing.
 """
@@ -28,10 +28,10 @@ from knarr.values import selector_text
 #: What `get` returns for an object that does not exist.
 MISSING: Final[Object] = {}
 
-_PAGE: Final = 500
+_PAGE_SIZE: Final = 500
 _SINGLE_READS_MAX: Final = 20  # GETs per kind; beyond this, one list is cheaper
 _DETAILS_MAX: Final = 30  # expensive requests of each type per diagnosis
-_LOGS: Final = "logs were read"
+_LOG_REQUESTS: Final = "logs were read"
 _LOG_LINES: Final = 8
 _LOG_BYTES_MAX: Final = 1 << 20
 _LOG_TIMEOUT_SECONDS: Final = 10.0
@@ -66,7 +66,7 @@ class Reader:
         self._reads: Counter[Hashable] = Counter()
         self._served: list[Served] | None = None
         self._forbidden: defaultdict[tuple[str, str], dict[str, None]] = defaultdict(dict)
-        self._silent_nodes: set[str] = set()  # unresponsive nodes, skipped to avoid further timeouts
+        self._unresponsive_nodes: set[str] = set()  # skipped to avoid further timeouts
         self._notes: dict[str, None] = {}
 
     @property
@@ -78,18 +78,18 @@ class Reader:
         ]
         return [*denied, *self._notes]
 
-    def note_gap(self, gap: str) -> None:
+    def record_unchecked(self, gap: str) -> None:
         self._notes[gap] = None
 
-    def take_budget(self, details: str) -> bool:
+    def allow_costly_request(self, details: str) -> bool:
         """Count one costly request, and return whether it is within the limit. `details` describes its kind."""
         self._reads[details] += 1
         if self._reads[details] > _DETAILS_MAX:
-            self.note_gap(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
+            self.record_unchecked(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
         return self._reads[details] <= _DETAILS_MAX
 
     def covers(self, namespace: str) -> bool:
-        """Whether everything in this namespace is examined anyway."""
+        """Whether the diagnosis examines this whole namespace."""
         return self.scope in ("", namespace)
 
     def _list_scope(self, resource: Resource, namespace: str) -> str:
@@ -102,7 +102,7 @@ class Reader:
         if isinstance(error, Forbidden):
             self._forbidden[verb, where][resource] = None
         else:
-            self.note_gap(f"cannot {verb} {resource}{where}: {error.message}")
+            self.record_unchecked(f"cannot {verb} {resource}{where}: {error.message}")
 
     # ---- objects ----
 
@@ -180,7 +180,7 @@ class Reader:
     async def _iterate_items(
         self, resource: Resource, scope: str, labels: str, fields: str, *, metadata: bool = False
     ) -> AsyncIterator[Object]:
-        query = {"limit": str(_PAGE), "labelSelector": labels, "fieldSelector": fields}
+        query = {"limit": str(_PAGE_SIZE), "labelSelector": labels, "fieldSelector": fields}
         accept = _METADATA.format("List") if metadata else _JSON
         while True:
             params = {name: value for name, value in query.items() if value}
@@ -202,7 +202,7 @@ class Reader:
             else:
                 self._served = [each for each in found if each.preferred]
                 for failure in failures:
-                    self.note_gap(f"the API {failure.partition(': ')[0]} is unavailable")
+                    self.record_unchecked(f"the API {failure.partition(': ')[0]} is unavailable")
         return self._served
 
     # ---- pods ----
@@ -272,7 +272,7 @@ class Reader:
     async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
         """The last lines of a container's log, or None if they cannot be read."""
         namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
-        if node in self._silent_nodes or not self.take_budget(_LOGS):
+        if node in self._unresponsive_nodes or not self.allow_costly_request(_LOG_REQUESTS):
             return None
         params = {"container": container, "tailLines": str(_LOG_LINES), "limitBytes": str(_LOG_BYTES_MAX)}
         try:
@@ -288,8 +288,8 @@ class Reader:
             return None
         except ApiError as error:
             if isinstance(error, ConnectionFailed) or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR:
-                self._silent_nodes.add(node)
-                self.note_gap(f"cannot read logs from node {node}: {error.message}")
+                self._unresponsive_nodes.add(node)
+                self.record_unchecked(f"cannot read logs from node {node}: {error.message}")
                 return None
             problem = error.message
         else:
@@ -299,7 +299,7 @@ class Reader:
             problem = text
         if stored := await self.stored_log(namespace, pod=name, container=container):
             return stored
-        self.note_gap(f"cannot read the log of container {container} of pod {name}: {problem}")
+        self.record_unchecked(f"cannot read the log of container {container} of pod {name}: {problem}")
         return None
 
     async def stored_log(
@@ -316,7 +316,7 @@ class Reader:
         )
         lines: list[LogLine] = []
         try:
-            if self.take_budget(_LOGS):
+            if self.allow_costly_request(_LOG_REQUESTS):
                 async with aclosing(search(self._http, query)) as results:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)

@@ -18,7 +18,7 @@ from knarr.diagnosis.wording import command, format_names
 
 
 async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
-    """Explain why an owner lacks pods or Jobs. Events come first, as a ReplicaSet's condition keeps its first error."""
+    """Explain why an owner cannot create pods or Jobs. Prefers Events, as a ReplicaSet's condition may be outdated."""
     events = (
         each for each in await inquiry.reader.events(owner) if each.reason in ("FailedCreate", "SuccessfulCreate")
     )

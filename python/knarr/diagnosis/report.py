@@ -40,7 +40,7 @@ class Finding:
     object: where the cause is.
     logs: a container's last lines.
     affected: the first 20, owners before their pods.
-    affected_counts: all, by kind.
+    affected_counts: the total number of affected objects, by kind.
     """
 
     severity: Severity
@@ -69,11 +69,11 @@ class Finding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
-    """What is wrong, the worst first. `str()` gives the text of `knarr why`. No text has control characters.
+    """The findings, worst first. `str()` gives the text of `knarr why`. No text has control characters.
 
     subject: None for a namespace or, with namespace "", the cluster.
     checked: the number of examined objects, by kind.
-    unchecked: what could not be read; with any of that, the status is not `healthy`.
+    unchecked: what could not be read. If it is not empty, the status is never `healthy`.
     """
 
     subject: ObjectRef | None
@@ -85,7 +85,7 @@ class Diagnosis:
     unchecked: tuple[str, ...]
 
     def to_dict(self) -> dict[str, Any]:
-        """As `knarr why -o json` prints it."""
+        """Return the structure that `knarr why -o json` prints."""
         return {
             "subject": self.subject.to_dict() if self.subject else None,
             "namespace": self.namespace,

@@ -36,7 +36,7 @@ from knarr.diagnosis.workloads import (
 )
 from knarr.kits import clock
 
-#: In the order in which everything is examined: owners before what they own, and kinds before those that refer to them.
+#: The checks run in this order: owners before their dependents, and referenced kinds before those that refer to them.
 _CHECKS: Final[dict[Resource, Check]] = {
     resources.NODES: check_node,
     resources.DEPLOYMENTS: check_deployment,
@@ -62,7 +62,7 @@ _BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, ch
 
 
 async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: str = "") -> Diagnosis:
-    """What is wrong with one object. A Namespace stands for everything in it, too.
+    """Diagnose one object. For a Namespace, diagnose everything in it.
 
     Raises ApiError if the object cannot be read, or the server does not respond; InputError for an invalid name.
     """
@@ -82,7 +82,7 @@ async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: s
 
 
 async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
-    """What is wrong in a namespace, or with "" in the cluster. It lists each kind once, in pages, and sends further
+    """Diagnose a namespace, or the cluster if `namespace` is "". It lists each kind once, in pages, and sends further
     requests only for causes.
 
     Raises ApiError if the namespace does not exist, or the server does not respond; InputError for an invalid name.
@@ -111,10 +111,10 @@ def _check_names(*names: str) -> None:
 
 def _new_inquiry(http: HttpClient, scope: str | None) -> Inquiry:
     now = clock.now().timestamp()
-    return Inquiry(Reader(http, now, scope), now, _examine)
+    return Inquiry(Reader(http, now, scope), now, _run_check_for_kind)
 
 
-async def _examine(inquiry: Inquiry, item: Object) -> Verdict:
+async def _run_check_for_kind(inquiry: Inquiry, item: Object) -> Verdict:
     check = _BY_KIND.get((item["apiVersion"], item["kind"]), check_by_conditions)
     if "deletionTimestamp" in item["metadata"] and check not in (check_pod, check_namespace):
         check = check_deleted

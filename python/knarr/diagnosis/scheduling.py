@@ -25,9 +25,9 @@ _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedu
 _NAMED_NODES_MAX: Final = 3
 _EFFECTS: Final = ("NoSchedule", "NoExecute")
 _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector or node affinity, or label a node")
-#: Words of the scheduler, the finding's reason, and what to do. The scheduler filters in the reverse order, so the
+#: A pattern in the scheduler's message, a reason and a hint. The scheduler filters in the reverse order, so the
 #: first match is about the nodes that came closest. Source: kube-scheduler `pkg/scheduler/framework/plugins`.
-_OBSTACLES: Final = (
+_SCHEDULER_FAILURES: Final = (
     ("the pod has more than", "Unschedulable", "shorten that list in the pod's spec"),
     ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
     ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
@@ -88,7 +88,7 @@ async def _claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 async def _unschedulable_causes(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     spec, where = pod["spec"], await inquiry.workload_of(pod)
-    obstacles = ((reason, hint) for pattern, reason, hint in _OBSTACLES if re.search(pattern, verdict))
+    obstacles = ((reason, hint) for pattern, reason, hint in _SCHEDULER_FAILURES if re.search(pattern, verdict))
     reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
     requests = pod_total(spec, "requests")
     # Deduplicate without the scheduler's changing counts and without the per-node affinity of DaemonSet pods.
@@ -99,7 +99,7 @@ async def _unschedulable_causes(inquiry: Inquiry, pod: Object, verdict: str) -> 
     cause = inquiry.cause("error", reason, "no node fits the pod", where, evidence, hint=hint, identity=identity)
     if not cause.is_new:
         return [cause, *cause.related]
-    if not inquiry.reader.take_budget("unschedulable pods were compared with the nodes"):
+    if not inquiry.reader.allow_costly_request("unschedulable pods were compared with the nodes"):
         return [cause]
     if (found := await inquiry.reader.objects(NODES)) is None:
         if reason == "InsufficientResources":
@@ -114,7 +114,7 @@ async def _unschedulable_causes(inquiry: Inquiry, pod: Object, verdict: str) -> 
         cause.reason, cause.hint = _SELECTOR_MISMATCH
         cause.evidence += _label_evidence(spec, found)
     elif reason == "InsufficientResources" and nodes.allowed:
-        await _add_shortage(inquiry, cause, requests, nodes)
+        await _add_shortage_evidence(inquiry, cause, requests, nodes)
     elif reason == "HostPortInUse":
         cause.evidence.append(
             f"it needs the host port {format_names(f'{port}/{kind}' for _, kind, port in host_ports(spec))}"
@@ -172,7 +172,9 @@ def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:
     return [f"no node{among} matches its node affinity: {', or '.join(terms)}"]
 
 
-async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _CandidateNodes) -> None:
+async def _add_shortage_evidence(
+    inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _CandidateNodes
+) -> None:
     """Add to the cause how much of a resource the best node lacks."""
     needed = {name: value for name, value in requests.items() if value} | {"pods": 1}
     capacity = {name_of(node): {name: _allocatable(node, name) for name in needed} for node in nodes.allowed}

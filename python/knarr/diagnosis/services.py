@@ -1,4 +1,4 @@
-"""Services and Ingresses: whether requests have somewhere to go. No connection is tried."""
+"""Checks that Services and Ingresses have ready backends. No connection is tried."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
 
 
 def _port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """Check the target ports. Pods must declare named ports but not numbered ones, so those may be fine."""
+    """Check the target ports. An undeclared named port is an error, but an undeclared number may still work."""
     declared = sorted({port for pod in pods for port in pod.ports})
     ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in declared]
     evidence = f"its pods declare {format_names(ports)}" if ports else "its pods declare no ports"

@@ -1,4 +1,4 @@
-"""Pieces of sentences, and text from the cluster made safe for a terminal."""
+"""Formats phrases for findings, and makes text from the cluster safe to print."""
 
 from __future__ import annotations
 

@@ -166,6 +166,6 @@ async def test_a_pods_cgroup_has_a_limit_of_processes_from_its_creation(tmp_path
 def test_a_new_pod_is_told_that_its_namespace_has_no_process_ids_left() -> None:
     shares = PidShares(Mock(processes=lambda path: 1750 * (path == "forks")), lambda: 2000, None, dict)
     shares.rebalance({"forks": "a", "new": "a", "neighbour": "b"})
-    shares.check_room("neighbour")
+    shares.check_sandbox_headroom("neighbour")
     with pytest.raises(OSError, match="share of this node's process ids"):
-        shares.check_room("new")
+        shares.check_sandbox_headroom("new")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from knarr.agent.pods.container_start import read_termination
+from knarr.agent.pods.container_start import read_termination_message
 from knarr.agent.pods.podspec import (
     TERMINATION_PATH,
     termination_file,
@@ -23,4 +23,4 @@ def test_the_end_of_a_termination_message_is_kept(tmp_path: Path) -> None:
     ended = Container(
         "id", "s", "c", 0, ContainerState.EXITED, 1, annotations={TERMINATION_PATH: "/dev/termination-log"}
     )
-    assert read_termination(place, subject, ended) == "t" + "x" * 4091 + "last"
+    assert read_termination_message(place, subject, ended) == "t" + "x" * 4091 + "last"

@@ -321,7 +321,7 @@ async def test_inodes_have_a_share(disk):
 async def test_an_idle_disk_is_not_scanned_again(disk, free_percent):
     disk.write("db", 1500)
     if await disk.check(free_percent):
-        await until(lambda: all(worker.is_settled for worker in disk.node.agent.workers.values()))
+        await until(lambda: all(worker.is_finished_and_idle for worker in disk.node.agent.workers.values()))
     await disk.check(free_percent)
     disk.node.agent.disk_monitor.disk.namespace_usage = scan = AsyncMock()
     await disk.check(free_percent)

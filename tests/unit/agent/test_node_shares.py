@@ -154,7 +154,7 @@ async def test_runtime_calls_that_hang_delay_only_their_namespace(node) -> None:
 
 
 async def test_events_of_a_container_that_goes_on_do_not_delay_the_end_of_another(node, monkeypatch) -> None:
-    monkeypatch.setattr("knarr.agent.pods.pleg.SETTLE_SECONDS", (3600,))
+    monkeypatch.setattr("knarr.agent.pods.pleg.EXIT_POLL_DELAYS", (3600,))
     monkeypatch.setattr("knarr.agent.pods.pleg.Pleg.relist", AsyncMock())
     for name in "pq":
         node.run(name, {}, restartPolicy="Never")

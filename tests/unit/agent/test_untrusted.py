@@ -53,7 +53,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
     """restart: the container ends while no agent runs."""
     loop_thread = threading.current_thread()
     monkeypatch.setattr(
-        "knarr.agent.pods.actions.read_termination",
+        "knarr.agent.pods.actions.read_termination_message",
         lambda *_: "on the loop" if threading.current_thread() is loop_thread else "last words",
     )
     monkeypatch.setattr("knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"mounts": True}))
@@ -80,7 +80,7 @@ def test_a_termination_file_that_is_no_regular_file_has_no_message(tmp_path: Pat
     file.parent.mkdir(parents=True)
     (tmp_path / "secret").write_text("secret")
     os.mkfifo(file) if kind == "fifo" else file.symlink_to(tmp_path / "secret")
-    assert container_start.read_termination(facts(tmp_path), pod(), ended()) == ""
+    assert container_start.read_termination_message(facts(tmp_path), pod(), ended()) == ""
 
 
 def test_the_containers_of_a_pod_share_12_kib_of_termination_messages() -> None:

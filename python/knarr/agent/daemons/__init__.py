@@ -1,4 +1,4 @@
-"""The runtime's daemon: starts knarr's own containerd, or connects to one or to Docker Engine.
+"""Starts knarr's own containerd, or connects to an existing CRI runtime or Docker Engine.
 
 The clients of these daemons are in `runtime/`.
 """

@@ -78,7 +78,7 @@ class Containerd:
     async def start(self) -> None:
         """Adopt or start containerd, and wait until its CRI responds. Raises AgentError."""
         self._process = self.running()
-        if self._systemd_cgroup is None:  # The agent asks for the driver only at its start, so it must not change.
+        if self._systemd_cgroup is None:  # Choose the cgroup driver once: the agent reads it only at startup.
             await asyncio.to_thread(self._prepare_first_start)
         if self._process is None:
             self._spawn()
@@ -234,8 +234,8 @@ class Containerd:
         return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {errors[-1]}" if errors else "")
 
     def render(self) -> str:
-        """config.toml, version 2, which containerd 1.5 to 2.x read."""
-        q, unpacker = json.dumps, snapshotter(self.dir)
+        """Render config.toml in format version 2, which containerd 1.5 to 2.x can read."""
+        q, snapshotter_name = json.dumps, snapshotter(self.dir)
         root, state = str(self.dir / "root"), str(self.dir / "state")
         cri = 'plugins."io.containerd.grpc.v1.cri"'
         lines = [
@@ -243,7 +243,7 @@ class Containerd:
             f"root = {q(root)}",
             f"state = {q(state)}",
             f"disabled_plugins = {q(DISABLED_PLUGINS)}",
-            # At its start, containerd kills the containers of a shim that responds late. The defaults are 2 to 5 s.
+            # Raise the defaults of 2 to 5 s: a starting containerd kills the containers of a shim that responds late.
             "[timeouts]",
             *(f'  "io.containerd.timeout.{name}" = "20s"' for name in ("shim.load", "shim.cleanup", "task.state")),
             "[grpc]",
@@ -252,7 +252,7 @@ class Containerd:
             f"  address = {q(str(self.socket) + '.ttrpc')}",
             '[plugins."io.containerd.internal.v1.opt"]',
             f"  path = {q(str(self.dir / 'opt'))}",
-            # NRI is on by default since 2.0, and would take /run/nri/nri.sock from the machine's containerd.
+            # Disable NRI, the default since 2.0. It would take /run/nri/nri.sock from the machine's containerd.
             '[plugins."io.containerd.nri.v1.nri"]',
             "  disable = true",
             f"[{cri}]",
@@ -266,7 +266,7 @@ class Containerd:
             f"[{cri}.registry]",
             f"  config_path = {q(str(self.dir / 'certs.d'))}",
             f"[{cri}.containerd]",
-            f"  snapshotter = {q(unpacker)}",
+            f"  snapshotter = {q(snapshotter_name)}",
             '  default_runtime_name = "runc"',
             f"[{cri}.containerd.runtimes.runc]",
             '  runtime_type = "io.containerd.runc.v2"',
@@ -274,11 +274,11 @@ class Containerd:
             f"  SystemdCgroup = {q(bool(self._systemd_cgroup))}",
             f"  Root = {q(str(self.dir / 'runc'))}",
         ]
-        if unpacker != "overlayfs":  # since 2.1 the transfer service pulls, and by default it knows only overlayfs
+        if snapshotter_name != "overlayfs":  # Since 2.1, pulls support only overlayfs by default.
             lines += [
                 '[[plugins."io.containerd.transfer.v1.local".unpack_config]]',
                 f'  platform = "linux/{host_architectures()[0]}"',
-                f"  snapshotter = {q(unpacker)}",
+                f"  snapshotter = {q(snapshotter_name)}",
             ]
         return "\n".join(lines) + "\n"
 
@@ -305,7 +305,7 @@ def snapshotter(folder: Path) -> str:
 
 
 def pause_archive(name: str) -> Archive:
-    """The image of a sandbox. It contains only the pause program, which is part of the core."""
+    """Build the sandbox image. It contains only the pause program, which is part of the core."""
     from knarr._core import PAUSE
 
     archive = Archive()
@@ -326,9 +326,9 @@ def import_images(endpoint: str, archive: Path) -> None:
     asyncio.run(load_images(endpoint, archive))
 
 
-async def load_images(endpoint: str, archive: Path, unpacker: str = "overlayfs") -> None:
-    """Like `import_images`, for an event loop. `unpacker` is the snapshotter. Raises AgentError."""
-    async with Client(endpoint, NAMESPACE, unpacker) as client:
+async def load_images(endpoint: str, archive: Path, snapshotter_name: str = "overlayfs") -> None:
+    """Like `import_images`, for an event loop. Raises AgentError."""
+    async with Client(endpoint, NAMESPACE, snapshotter_name) as client:
         try:
             await client.load(archive)
         except Error as error:

@@ -33,7 +33,7 @@ async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
                 if deadline.expired() or (process is not None and not process.alive()):
                     message = f"the runtime on {endpoint} does not respond: {error}"
                     raise AgentError(message, "start it, or see its log") from None
-            # Ask less often as time passes: a slow host needs its processor for the runtime.
+            # Poll less often over time, to leave a slow host's CPU to the runtime.
             await asyncio.sleep(min(0.02 + (time.monotonic() - began) / 50, 1.0))
     finally:
         await runtime.close()

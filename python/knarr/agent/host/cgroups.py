@@ -66,14 +66,14 @@ class CgroupCounters:
 
 def root_path(instance: str, driver: CgroupDriver) -> str:
     """The group that holds all pods of an agent."""
-    return slices.path_of(f"knarr{instance}") if driver == "systemd" else f"/knarr-{instance}"
+    return slices.cgroup_path(f"knarr{instance}") if driver == "systemd" else f"/knarr-{instance}"
 
 
 def qos_class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> str:
     """The group that holds the pods of a QoS class, or a group below it."""
     parts = below if qos == "Guaranteed" else (qos.lower(), *below)
     if driver == "systemd":
-        return slices.path_of(f"knarr{instance}", *parts)
+        return slices.cgroup_path(f"knarr{instance}", *parts)
     return "/".join((root_path(instance, driver), "kubepods", *parts))
 
 
@@ -106,7 +106,7 @@ class Cgroups:
             yield "", self.root / relative
             return
         for hierarchy in sorted(self.root.iterdir()) if self.root.is_dir() else ():
-            # In the hybrid layout "unified" has no controllers, but the runtime makes groups there too.
+            # Include the hybrid layout's "unified": it has no controllers, but the runtime creates groups there too.
             if hierarchy.is_dir() and not hierarchy.is_symlink():
                 yield hierarchy.name, hierarchy / relative
 
@@ -200,7 +200,7 @@ class Cgroups:
         return self.root / ("" if self.unified else controller) / path.lstrip("/")
 
     def _container_path(self, path: str) -> str:
-        """The group of the container POD/ID. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
+        """Resolve POD/ID to the container's cgroup. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
         parent, _, container_id = path.rpartition("/")
         found = self._directory("memory", parent).glob(f"*{container_id}*")
         # Take the shortest name: CRI-O's monitor has the same id with a longer prefix.
@@ -220,7 +220,7 @@ class Cgroups:
         return _read_number(self._directory("cpuacct", path) / "cpuacct.usage")
 
     def counters(self, path: str) -> CgroupCounters:
-        """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
+        """Read the counters of the container at POD/ID. A counter that the kernel lacks is 0."""
         path = self._container_path(path)
         folder = self._directory("memory", path)
         cpu, memory = _read_counters(self._directory("cpu", path) / "cpu.stat"), _read_counters(folder / "memory.stat")

@@ -64,7 +64,7 @@ def ranges(conf_dir: Path) -> tuple[str, ...]:
 def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESULTS) -> None:
     """Release the addresses that pods had before the machine booted. Call it before any sandbox is created.
 
-    Without a recorded boot nothing is released, because the pods of an earlier release may still be running.
+    If no boot id is recorded, nothing is released, because the pods of an earlier release may still be running.
     """
     record, boot = ipam_dir / "boot-id", boot_id().encode()
     if record.exists():

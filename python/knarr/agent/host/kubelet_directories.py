@@ -1,4 +1,4 @@
-"""The folders that DaemonSets expect of a machine with a kubelet: logs, volumes, CNI.
+"""Provides the host directories that DaemonSets expect from a kubelet: logs, volumes, CNI.
 
     /var/log/pods             what containers write     (bind mount of the agent's folder)
     /var/log/containers       POD_NAMESPACE_CONTAINER-ID.log, links into /var/log/pods
@@ -36,7 +36,7 @@ OWNER_FILE = Path("/run/knarr-host-paths")
 FOREIGN_PATHS_FILE = Path("/run/knarr-host-paths.foreign")
 """This file lists the paths that other programs were using. They must not be unmounted or removed."""
 SHARED_MARKER = Path("/run/knarr-host-paths.shared")
-"""Exists if KUBELET was mounted on itself."""
+"""This file exists if the agent has bind-mounted KUBELET onto itself to make it a shared mount."""
 NAME_BYTES_MAX = 255
 
 
@@ -50,7 +50,7 @@ def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
 
 
 def has_no_files(target: Path) -> bool:
-    """Whether the folder has no files. Empty folders and dead links may be left from before a reboot."""
+    """Whether the folder has no files. Empty directories and dangling links, which a reboot leaves, do not count."""
     return not target.exists() or (target.is_dir() and all(p.is_dir() or not p.exists() for p in target.rglob("*")))
 
 

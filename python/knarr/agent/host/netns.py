@@ -2,7 +2,7 @@
 
 The first `ip netns` on a machine mounts the folder over itself. This hides everything that was mounted in it before,
 such as the namespaces of running pods. Removing such a pod then fails forever with "device or resource busy". To
-prevent this, the agent mounts the folder in the same way before it has pods. If it came too late, `remove_hidden`
+prevent this, the agent mounts the folder in the same way before it has pods. If that was too late, `remove_hidden`
 removes the hidden mounts.
 """
 
@@ -17,7 +17,7 @@ from knarr.kits.system.netns import mount_table
 
 from .mounts import MS_BIND, MS_REC, MS_SHARED, mount, mount_id
 
-FREE_SECONDS = 60.0
+REMOVE_TIMEOUT_SECONDS = 60.0
 FOLDER = Path("/run/netns")
 _BUSY_ERROR = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
 
@@ -49,11 +49,11 @@ def hidden_file_in(message: str) -> str:
 
 
 def remove_hidden(path: str) -> None:
-    """Remove the file of a namespace that is hidden. Blocks. Raises OSError."""
+    """Remove a network namespace's file that a later mount hides. Blocks. Raises OSError."""
     command = ["unshare", "--mount", "sh", "-c", _REMOVE_SCRIPT, "sh", path]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=FREE_SECONDS)
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=REMOVE_TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired:
-        raise OSError(errno.ETIMEDOUT, f"not unmounted within {FREE_SECONDS:g} s", path) from None
+        raise OSError(errno.ETIMEDOUT, f"not unmounted within {REMOVE_TIMEOUT_SECONDS:g} s", path) from None
     if done.returncode != 0:
         raise OSError(errno.EBUSY, done.stderr.strip(), path)

@@ -13,7 +13,7 @@ def cni_bin_dir(candidates: tuple[str, ...]) -> str:
     """The first folder that has all required plugins. Raises AgentError if there is none."""
     complete = [each for each in candidates if all((Path(each) / plugin).exists() for plugin in CNI_PLUGINS)]
     if complete:
-        # Prefer the last alias: the first may be another cluster's bind mount, which can disappear.
+        # Of several paths to one directory, take the last. The first may be another cluster's temporary bind mount.
         return [each for each in complete if Path(each).samefile(complete[0])][-1]
     raise AgentError(
         f"no CNI plugins ({', '.join(CNI_PLUGINS)}) in {' or '.join(candidates)}",

@@ -19,9 +19,9 @@ from .cgroups import Cgroups
 SHARE = 7 / 8
 """A namespace may use this fraction of the ids that other namespaces leave."""
 BURST = 1024
-"""A pod may always start this many threads at once, if its namespace has them left. Servers do so when they start."""
+"""A pod's minimum headroom while its namespace has pids left, because servers start many threads at once."""
 SANDBOX_PIDS = 16
-"""Enough for the threads of runc while it creates a sandbox."""
+"""The number of pids that runc needs to create a sandbox."""
 PERIOD_SECONDS, BATCH_SECONDS = 2.0, 0.2
 
 
@@ -42,7 +42,7 @@ class PidShares:
     cgroups: Cgroups
     total: Callable[[], int]
     pod_max: int | None
-    namespaces: Callable[[], Mapping[str, str]]  # by the cgroup of each pod
+    namespaces: Callable[[], Mapping[str, str]]  # maps each pod's cgroup to its namespace
     _limits: dict[str, int] = field(default_factory=dict)
     _changed: Latch = field(default_factory=Latch)
 
@@ -56,7 +56,7 @@ class PidShares:
         await asyncio.to_thread(configure)
         self._changed.set()
 
-    def check_room(self, path: str) -> None:
+    def check_sandbox_headroom(self, path: str) -> None:
         """Raises OSError if the pod's limit is too low for a sandbox. The runtime's own error would not say why."""
         if self._limits.get(path, BURST) < SANDBOX_PIDS:
             raise OSError("the namespace has used up its share of this node's process ids")

@@ -1,7 +1,7 @@
 """Cgroups as systemd slices, for runtimes with the systemd cgroup driver.
 
 systemd rewrites a unit's cgroup files whenever it reloads, so limits are set as properties of the unit. All files are
-below /run and end with the boot, like the slices. See systemd.slice(5) and systemd.resource-control(5).
+below /run and vanish at a reboot, like the slices. See systemd.slice(5) and systemd.resource-control(5).
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ DROP_IN = b"[Unit]\nDefaultDependencies=no\n"
 _writing = threading.Lock()
 
 
-def path_of(*parts: str) -> str:
+def cgroup_path(*parts: str) -> str:
     """The cgroup of nested slices: ("a", "b-c") is /a.slice/a-b_c.slice, because a dash means nesting."""
     names = [part.replace("-", "_") for part in parts]
     return "".join(f"/{'-'.join(names[: depth + 1])}{SUFFIX}" for depth in range(len(names)))
 
 
 def unit_properties(limits: Limits, pids: int | None) -> list[str]:
-    # Rounded up: the slice must not be below its containers, and systemd saves whole percents.
+    # Round up, because systemd stores whole percents and the slice's quota must cover its containers' quotas.
     percent = math.ceil(100 * limits.cpu_quota / (limits.cpu_period or QUOTA_PERIOD_US))
     return [
         f"CPUWeight={cpu_weight(limits.cpu_shares)}",

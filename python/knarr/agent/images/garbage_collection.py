@@ -34,7 +34,7 @@ def update_records(
 
 
 def bytes_to_free(disk: Observation) -> int:
-    """Bytes to free: from 85 % used down to 80 %; otherwise 0."""
+    """Return the bytes to free to bring the disk down to 80 % used, or 0 if it is below 85 %."""
     if not disk.capacity or 100 - disk.available * 100 // disk.capacity < HIGH_PERCENT:
         return 0
     return max(disk.capacity * (100 - LOW_PERCENT) // 100 - disk.available, 0)

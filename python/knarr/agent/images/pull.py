@@ -37,7 +37,7 @@ class ImageError(Exception):
 
 
 def with_default_tag(image: str) -> str:
-    """`busybox` -> `busybox:latest`. Raises ValueError for an invalid reference."""
+    """Add `:latest` to a name without a tag or digest. Raises ValueError for an invalid reference."""
     if not is_reference(image):
         raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format{_lowercase_hint(image)}')
     if "@" in image or ":" in image.rsplit("/", 1)[-1]:

@@ -44,7 +44,7 @@ def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list
     matching = [(key, login) for key, login in _parse_logins(entries) if _key_matches_repository(key, repository)]
     if len(matching) > MATCHES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {MATCHES_MAX} logins for this image")
-    # In reverse order, a path comes before its prefix, and a name before `*`.
+    # Sort in reverse to get the most specific key first: a path before its prefix, and a name before `*`.
     return [login for _, login in sorted(matching, key=lambda pair: pair[0], reverse=True)]
 
 

@@ -58,11 +58,11 @@ class Registry:
 
 
 def read(path: Path) -> dict[str, Registry]:
-    """The registries by name; none if there is no file. Raises AgentError with the first mistake."""
+    """Read the registries by name, or return {} if the file is missing. Raises AgentError at the first mistake."""
     if not path.exists():
         return {}
     hint = "docs/images.md describes it"
-    warnings: list[FileError] = []  # only warnings, because released versions accept these mistakes
+    warnings: list[FileError] = []  # These mistakes are not errors, because earlier releases accept them.
     try:
         found = _parse_registries(path.read_bytes(), lambda line, problem: warnings.append(FileError(line, problem)))
     except OSError as error:
@@ -162,7 +162,7 @@ class Registries:
     def __init__(self, path: Path, hosts_dir: Path | None = None, docker: bool = False) -> None:
         self._path, self._hosts_dir, self._docker = path, hosts_dir, docker
         self._mtime_ns: int | None = None
-        self._known: dict[str, Registry] = {}
+        self._registries: dict[str, Registry] = {}
 
     @staticmethod
     def of(config: AgentConfig) -> Registries:
@@ -176,16 +176,16 @@ class Registries:
         changed = self._path.stat().st_mtime_ns if self._path.exists() else 0
         if changed == self._mtime_ns:
             return
-        self._known = read(self._path)
+        self._registries = read(self._path)
         self._mtime_ns = changed
         if self._hosts_dir is not None:
             shutil.rmtree(self._hosts_dir, ignore_errors=True)
-            for name in self._known:
+            for name in self._registries:
                 (self._hosts_dir / name).mkdir(parents=True)
-                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._known).encode(), 0o600)
+                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._registries).encode(), 0o600)
         if self._docker:
             remove_docker_certificates()
-            for name, registry in self._known.items():
+            for name, registry in self._registries.items():
                 if registry.ca:
                     (DOCKER_CERTIFICATES / name).mkdir(parents=True, exist_ok=True)
                     shutil.copyfile(registry.ca, DOCKER_CERTIFICATES / name / DOCKER_FILE)
@@ -198,11 +198,11 @@ class Registries:
             log.warning("registries not read", extra={"error": error})
 
     def login(self, registry: str) -> dict[str, str] | None:
-        return self._known.get(registry, Registry()).login
+        return self._registries.get(registry, Registry()).login
 
     def mirrors(self, registry: str) -> list[tuple[str, dict[str, str] | None]]:
         """Return each mirror's address without a scheme, and its login."""
-        urls = [urlsplit(mirror) for mirror in self._known.get(registry, Registry()).mirrors]
+        urls = [urlsplit(mirror) for mirror in self._registries.get(registry, Registry()).mirrors]
         return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
 
 

@@ -1,7 +1,7 @@
-"""Where a node's images are: in containerd or in Docker Engine. `knarr image` and the nodes use both in the same way.
+"""One interface to the image stores of containerd and Docker Engine, for the agent and `knarr image`.
 
-An image has two digests: that of its manifest and that of its configuration. Docker's id is the first with the
-containerd image store, and otherwise the second. Either may be in the cluster's list (`sync.py`).
+An image has two digests: that of its manifest and that of its configuration. Docker's id is the manifest digest if
+Docker uses containerd's image store, else the config digest. The cluster's list (`sync.py`) may have either.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class ImageStore(Protocol):
 
 
 class ContainerdStore:
-    """The images of Kubernetes in a containerd. snapshotter: by default the one that its CRI uses."""
+    """The images in containerd's namespace `k8s.io`. `snapshotter` defaults to the CRI's snapshotter."""
 
     def __init__(self, endpoint: str, snapshotter: str = "") -> None:
         self._client = Client(endpoint, NAMESPACE, snapshotter)
@@ -174,7 +174,7 @@ async def _read_with_progress(archive: Archive, progress: Progress) -> AsyncIter
 
 @contextlib.asynccontextmanager
 async def _runtime_call(runtime_name: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
-    """Gives calls a deadline, and converts their errors."""
+    """Apply a timeout to the block's runtime calls, and convert their errors to AgentError."""
     try:
         with _convert_errors(runtime_name):
             async with asyncio.timeout(seconds):

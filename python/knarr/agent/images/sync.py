@@ -44,7 +44,7 @@ EXPORTS_MAX = 4
 RETRY_FIRST, RETRY_LAST = 1.0, 30.0
 CHECK_SECONDS = 30.0
 STALL_SECONDS = 120.0
-"""How long a download that has begun may deliver nothing."""
+"""A running download fails after this long without data."""
 EXPANSION_MAX, DOWNLOAD_BYTES_EXTRA = 20, 64 << 20
 """The factor and margin by which a download may exceed the listed size. The originally loaded file may have been
 compressed, while Docker exports layers uncompressed."""
@@ -113,7 +113,7 @@ def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
             image = archive.with_new_manifest(image)
         archive.check_blobs(image)
         if archive.images != [image]:
-            path.unlink()  # the archive keeps it open
+            path.unlink()  # The open archive can still read the old file.
             with path.open("wb") as file:
                 file.writelines(repack(archive, [image], CHUNK_BYTES))
         return image.name
@@ -141,7 +141,7 @@ class LoadedImages:
         report: Callable[[Mapping[str, str]], Awaitable[None]],
     ) -> None:
         self._client, self._node, self._store = client, node, store
-        self._folder, self._known = folder, folder / "loaded-images.json"
+        self._folder, self._state_file = folder, folder / "loaded-images.json"
         self._peers, self._fetch, self._report = peers, fetch, report
         self._entries: dict[str, Entry] = {}
         self._keys: Collection[str] = ()
@@ -189,9 +189,9 @@ class LoadedImages:
     async def _reconcile(self) -> bool:
         """Fetch missing images, and remove those that are no longer listed. Returns whether all of that succeeded.
 
-        An image for other nodes may be here too, if it was loaded here: they fetch it from this node.
+        An image that was loaded on this node stays even if it is meant for other nodes, so that they can fetch it.
         """
-        known = read_local_images(self._known)
+        known = read_local_images(self._state_file)
         wanted = dict(self._entries)
         self._transfers.retain(wanted)
         if not known and not wanted:
@@ -228,7 +228,7 @@ class LoadedImages:
     async def _remove_images(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
         """Remove the images. Returns False if any remains; Docker keeps images that a container uses."""
         for name in names:
-            if short_id(name) in self._keys:  # its entry is damaged, not removed
+            if short_id(name) in self._keys:  # Keep the image: its entry is invalid, but still listed.
                 continue
             try:
                 if name in present:
@@ -241,8 +241,10 @@ class LoadedImages:
 
     async def _report_and_save(self, known: LocalImages, here: Mapping[str, str]) -> None:
         await self._report(dict(here))
-        if known != read_local_images(self._known):  # Write only changes, so that a full disk does not stop transfers.
-            await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
+        if known != read_local_images(
+            self._state_file
+        ):  # Write only changes, so that a full disk does not stop transfers.
+            await asyncio.to_thread(write_atomic, self._state_file, json.dumps(known).encode())
 
     def _report_failure(self, entry: Entry, error: str) -> None:
         if entry.is_for(self._node):
@@ -262,7 +264,7 @@ class LoadedImages:
         source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
         if source != entry.name:
             await self._store.tag(source, entry.name)
-            self._changed.set()  # the other name may be new here, and must be recorded too
+            self._changed.set()  # Reconcile again to record the source name, which may be new on this node.
 
     async def _copy_from_peer(self, entry: Entry, aliases: Sequence[str]) -> str:
         """Fetch an image from any node that has it, and return the name that it came with. Raises AgentError."""
@@ -306,7 +308,7 @@ class LoadedImages:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
         too many nodes are being served, RuntimeCallError if the runtime fails."""
         try:
-            present, known = await self._store.present(), read_local_images(self._known)
+            present, known = await self._store.present(), read_local_images(self._state_file)
             listed = [entry for entry in self._entries.values() if entry.digest == digest]
             names = [entry.name for entry in listed if await self._is_current(entry, present, known)]
         except AgentError as error:
@@ -347,7 +349,7 @@ def create_loaded_images(
 
 
 def node_server_url(node: Mapping[str, Any]) -> str:
-    """The address of a node's server; "" for a node without images."""
+    """Return the URL of a node's server, or "" if the node is hollow or has no server."""
     status = node.get("status") or {}
     port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port")
     address = next((each["address"] for each in status.get("addresses") or [] if each["type"] == "InternalIP"), "")

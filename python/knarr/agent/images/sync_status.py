@@ -1,4 +1,4 @@
-"""How a node tells `knarr image` why it still lacks a loaded image: an annotation of its Node.
+"""Reports unfinished image transfers in a Node annotation, which `knarr image` reads.
 
     knarr.dev/image-transfers: {"docker.io/library/web:1": {"step": "unpacking", "seconds": 12, "error": ""}}
 
@@ -46,7 +46,7 @@ def transfers_of(node: Mapping[str, Any]) -> dict[str, Transfer]:
 
 
 class TransferReporter:
-    """Publishes the transfers of one node, which makes one attempt at a time. step: what that attempt is doing."""
+    """Publishes a node's transfers. Only one runs at a time, and `step` describes what it is doing."""
 
     def __init__(self, client: Client, node: str) -> None:
         self._client, self._node = client, node
@@ -66,7 +66,7 @@ class TransferReporter:
         self._errors[name] = error[:ERROR_CHARACTERS_MAX]
 
     def retain(self, names: Collection[str]) -> None:
-        """Forget the errors of all other images."""
+        """Keep only the errors of the named images."""
         self._errors = {name: error for name, error in self._errors.items() if name in names}
 
     async def run(self) -> None:

@@ -10,7 +10,7 @@ _SIGNALS = ("nodefs.available", "imagefs.available")
 MARGIN_BYTES_MAX = 1 << 30
 """The margin to the eviction thresholds (at most 2 % of the disk), for other programs' writes between two checks."""
 FLOOR_BYTES_MAX = 16 << 20
-"""The store keeps this much, or 0.1 % of a small disk, even under pressure: the latest lines may explain it."""
+"""The store keeps this much, or 0.1 % of a small disk, even under pressure: recent lines may show the cause."""
 
 
 def budget(max_bytes: int, used_bytes: int, disk: Observation, thresholds: Mapping[str, str]) -> int:

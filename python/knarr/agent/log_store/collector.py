@@ -44,7 +44,7 @@ class _TrackedLog:
     source: LogSource
     running: bool
     tracking: Future[None] | None = None
-    """The last call of the store's `track`. It reads the other fields when it runs."""
+    """The most recently queued `track` call. It reads this entry when it runs, so it sees later changes."""
 
 
 @dataclass

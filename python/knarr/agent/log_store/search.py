@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 CONTENT_TYPE = "application/x-ndjson"
 SEARCHES_MAX = 128
-"""The limit of concurrent searches of stored lines, about 8 MiB each. One user gets fewer, even via all masters."""
+"""The limit of concurrent searches of stored lines, about 8 MiB each. A single user cannot reach it."""
 FOLLOWERS_MAX = 256
 NAMESPACE_SEARCHES_MAX = 64
 """The limit of searches and followers per namespace. It is not per user, because a node does not know the user."""
@@ -78,7 +78,7 @@ class LogSearches:
         yield from iter(store.search(query.compile()).read, None)
 
     async def _stream_records(self, store: LogStore, query: LogQuery) -> AsyncIterator[bytes]:
-        steps, has_turn, sent_at = self._read_batches(store, query), False, time.monotonic()
+        steps, holds_slot, sent_at = self._read_batches(store, query), False, time.monotonic()
         step = None
 
         def read_next() -> tuple[bytes, bool] | None:
@@ -87,10 +87,10 @@ class LogSearches:
 
         self._open[query.namespace] += 1
         try:
-            while not has_turn:
+            while not holds_slot:
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_SECONDS):
-                        has_turn = await self._reading.acquire()
+                        holds_slot = await self._reading.acquire()
                 except TimeoutError:
                     yield b"\n"
             while True:
@@ -105,8 +105,8 @@ class LogSearches:
                 if (result := reading.result()) is None:
                     return
                 records, is_idle = result
-                if is_idle and has_turn:
-                    has_turn = False
+                if is_idle and holds_slot:
+                    holds_slot = False
                     self._reading.release()
                 if records or time.monotonic() - sent_at >= KEEP_ALIVE_SECONDS:
                     yield records or b"\n"
@@ -117,5 +117,5 @@ class LogSearches:
             if step is not None:
                 step.cancel()
             self._open -= {query.namespace: 1}
-            if has_turn:
+            if holds_slot:
                 self._reading.release()

@@ -1,6 +1,6 @@
 """Sends the lines of the node's store to the configured receivers, at least once.
 
-Each receiver has its own position in the store and one batch on its way. After a failure the batch is read again, so
+Each receiver has its own position in the store and one batch in flight. After a failure the batch is read again, so
 the store is the only queue.
 """
 
@@ -41,7 +41,7 @@ SAVE_SECONDS = 5.0
 REJECTION_SHOWN_SECONDS = 60.0
 DEFAULT_TAG: Final = "kubernetes"
 _SPLITS_MAX: Final = 256
-"""How often a namespace's rejected batch is bisected. This isolates at least 18 bad lines; then parts are dropped."""
+"""The limit of bisections of a namespace's rejected batch, enough for 18 bad lines. Then whole ranges are dropped."""
 _STREAM_FIELDS: Final = (
     "knarr.format,knarr.component,kubernetes.host,kubernetes.namespace_name,kubernetes.pod_name,"
     "kubernetes.container_name"

@@ -45,11 +45,11 @@ class Transport(Protocol):
         """Returns how many lines the receiver has discarded. Raises DeliveryError, CredentialsError."""
 
     async def close(self) -> None:
-        """The next `send` reads the endpoint's files again, and connects anew."""
+        """Close the connection. The next `send` reloads the credentials and reconnects."""
 
 
 class OtlpTransport:
-    """OTLP/HTTP with gzip. query: makes the query of each request's URL."""
+    """Sends batches over OTLP/HTTP with gzip. `query` returns the URL parameters for each request."""
 
     def __init__(self, endpoint: LogEndpoint, url: str, query: Callable[[], Mapping[str, str]] = dict) -> None:
         self._endpoint, self._url, self._query = endpoint, url, query

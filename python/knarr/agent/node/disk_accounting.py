@@ -129,7 +129,7 @@ class DiskAccounting:
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
             usage.used[worker.namespace] += used
             usage.requested[worker.namespace] += min(used, requested)
-            if worker.containers and not worker.is_settled:
+            if worker.containers and not worker.is_finished_and_idle:
                 total = used + sum(by_claim[f"{worker.namespace}/{claim}"] for claim in worker.writable_claims())
                 usage.pods[worker.uid] = PodDiskUsage(
                     worker.namespace, is_critical(worker.pod), total, used - requested
@@ -151,7 +151,7 @@ class DiskAccounting:
 
 
 async def _scan_as_tenant(namespace: str, scan: Callable[[], T]) -> T:
-    """Run a scan in one of the namespace's threads. This sets TENANT, so call it from a separate task."""
+    """Run a scan within the namespace's thread share. This sets TENANT, so call it from a separate task."""
     TENANT.set(namespace)
     return await in_disk_thread(scan, SCAN_THREADS)
 

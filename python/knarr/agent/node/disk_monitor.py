@@ -1,4 +1,4 @@
-"""Polls the free space of the node's disks, and enforces `disk_shares`. It scans files only on a disk that is short."""
+"""Polls the free space of the node's disks, and enforces `disk_shares`. It scans files only on a nearly full disk."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ class DiskMonitor:
 
     async def check(self, now: float) -> None:
         shares, before = self.shares, self.shares.namespaces
-        short = await self._short_signals()
+        short = await self._signals_below_threshold()
         if short and not shares.shortages:
             await self.remove_garbage()
-            short = await self._short_signals()
+            short = await self._signals_below_threshold()
         shares.update_signals(short, now)
         urgent = [signal for signal, disk in short.items() if self._is_reserve_running_out(signal, disk, now)]
         self._end_grace_periods(urgent)  # Do not wait for the scan, which can be slow.
@@ -81,7 +81,7 @@ class DiskMonitor:
             if any(worker.uid in self.shares.shortages[signal].evicted for signal in signals):
                 worker.end_grace_period()
 
-    async def _short_signals(self) -> dict[str, Observation]:
+    async def _signals_below_threshold(self) -> dict[str, Observation]:
         seen = await self.disk.measure_signals()
         return {signal: seen[signal] for signal in pressure.signals_below_threshold(self.thresholds, seen)}
 

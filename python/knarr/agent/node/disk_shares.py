@@ -24,9 +24,9 @@ CURE = (
     f" writes nothing and has the annotation {CLEANUP_ANNOTATION}=true"
 )
 FLOOR_FRACTION = 0.2
-"""The floor, as a fraction of a default threshold. A threshold that the admin has set is its own floor."""
+"""DiskPressure begins at this fraction of a default threshold. A configured threshold applies directly."""
 GRACE_FRACTION, FORECAST_SECONDS = 0.4, 10.0
-"""Grace periods end when the free amount is about to fall below this fraction of the threshold within this time."""
+"""Grace periods end when the free amount would fall below this fraction of the threshold within this time."""
 GROWTH_FRACTION = 0.01
 """The pods of a namespace beyond its share may still add this fraction of the disk in total."""
 RESCAN_FRACTION, RESCAN_SECONDS = 0.0025, 1800.0
@@ -42,7 +42,7 @@ def is_cleanup_pod(pod: Mapping[str, Any]) -> bool:
 
 
 def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
-    """Return the hogs or, if claims and requests cover everybody's usage, all large users."""
+    """Return the namespaces that are far above their requests. If there are none, return all large users."""
     large = {name for name, used in usage.used.items() if used >= capacity * HOG_FRACTION}
     return (usage.hogs(capacity) or large) - {SYSTEM_NAMESPACE}
 
@@ -58,7 +58,7 @@ class Shortage:
     capacity: int = 0
     deficit: int = 0  # how far the free amount was below the threshold at the last scan
     scanned_at: float = -math.inf
-    _available: float = math.inf  # at the last scan
+    _available: float = math.inf  # the free amount at the last scan
     _rescan_at: float = 0.0
     _baselines: dict[str, int] = field(default_factory=dict)  # each pod's usage when its limit began, by uid
     _growth: dict[str, dict[str, int]] = field(default_factory=dict)  # by namespace and uid; ended pods still count

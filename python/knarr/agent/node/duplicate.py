@@ -29,7 +29,7 @@ def foreign_address(node: Mapping[str, Any], own: str) -> str:
     return "" if own in addresses else next(iter(addresses), "")
 
 
-async def is_renewed(renew_time: Callable[[], Awaitable[str]], seconds: float) -> bool:
+async def is_lease_being_renewed(renew_time: Callable[[], Awaitable[str]], seconds: float) -> bool:
     """Whether a Lease's renewTime changes within `seconds`. This does not depend on synchronized clocks."""
     first = await renew_time()
     for _ in range(int(seconds / POLL_SECONDS) if first else 0):

@@ -60,7 +60,7 @@ class Housekeeper:
         self._thresholds = eviction_thresholds(config)
         self._remove_dead_containers = remove_dead_containers
         self._disk, self._shares = disk, shares
-        self._futile_scan: object = None  # the node's state when a scan last found no pod to evict
+        self._state_without_victims: object = None  # the node's state when a scan last found no pod to evict
         self._collecting = asyncio.Lock()
         self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
@@ -81,7 +81,7 @@ class Housekeeper:
             self._scans.clear()
 
     async def check(self) -> None:
-        """One round: measure, update the conditions, and free resources that are short."""
+        """Measure the resources, update the pressure conditions, and reclaim what is running low."""
         seen = await self._measure_signals()
         now = time.monotonic()
         signals = self._pressure_signals(seen)
@@ -89,7 +89,7 @@ class Housekeeper:
             self._node.request_update()
         self._disk.record_users(self._workers())
         if now - self._collected_at >= COLLECT_SECONDS:
-            self._collected_at, self._futile_scan = now, None
+            self._collected_at, self._state_without_victims = now, None
             async with self._collecting:
                 await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
@@ -97,10 +97,10 @@ class Housekeeper:
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
         on_disk = [signal for signal in signals if pressure.is_disk_signal(signal)]
         if urgent := [signal for signal in signals if signal not in on_disk]:
-            await self._reclaim(urgent[0], seen, running, stats)
+            await self._reclaim_resource(urgent[0], seen, running, stats)
         has_evicted = await self._run_scans({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
         if on_disk and not urgent and not has_evicted:
-            await self._run_scans({"node": partial(self._reclaim, on_disk[0], seen, running, stats)})
+            await self._run_scans({"node": partial(self._reclaim_resource, on_disk[0], seen, running, stats)})
 
     async def _run_scans(self, jobs: Mapping[str, Callable[[], Coroutine[Any, Any, bool | None]]]) -> bool:
         """Start the jobs that are not running, and wait up to SCAN_WAIT_SECONDS. Returns whether any returned True."""
@@ -135,7 +135,7 @@ class Housekeeper:
             facts, limits = self._facts(), unreserved_resources(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
             pool = limits["pid"]
-            # Skip a small pool: it would always be below a fixed threshold that is meant for the whole machine.
+            # Ignore a small pid limit, which would always be below a fixed threshold meant for the whole machine.
             if pressure.threshold_value(self._thresholds.get(pressure.PIDS, "0"), pool) < pool // 2:
                 pids = Observation(min(pids.available, max(pool - self._cgroups.processes(root), 0)), pool)
             if limits["memory"] < machine.memory:
@@ -144,7 +144,7 @@ class Housekeeper:
         await self._disk.locate_images()
         return {signal: each for signal, each in seen.items() if each.capacity} | await self._disk.measure_signals()
 
-    async def _reclaim(
+    async def _reclaim_resource(
         self,
         signal: str,
         seen: Mapping[str, Observation],
@@ -159,7 +159,7 @@ class Housekeeper:
                 return
             free_steps = seen[signal].available // (capacity * RESCAN_FRACTION)
             state = signal, free_steps, {worker.uid for worker in running}, self._shares.namespaces
-            if state == self._futile_scan:
+            if state == self._state_without_victims:
                 return
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
             small = capacity * pressure.NEGLIGIBLE_FRACTION
@@ -169,7 +169,7 @@ class Housekeeper:
                 u for u in usages if u.pod["metadata"]["uid"] in large or not self._shares.is_freeing_space(u.pod)
             ]
             victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
-            self._futile_scan = None if victims else state
+            self._state_without_victims = None if victims else state
         elif signal == pressure.MEMORY:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for_pods = unreserved_resources(self._node.machine, self._config)["memory"]

@@ -29,11 +29,11 @@ HOLDER_ADDRESS = "knarr.dev/address"
 """The Lease annotation with the address of the host that owns the node name."""
 LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STALL_SECONDS = 50.0
-"""The node controller's grace period."""
+"""Renewals pause when the event loop has stalled this long. It equals the node controller's grace period."""
 REQUEST_SECONDS = 10.0
 RETRY_SECONDS = 2.0
 FAILURES_MAX = 10
-"""Renewals that may fail in a row before the node reports it."""
+"""The node reports a failure after this many consecutive failed renewals."""
 
 
 class Heartbeat:
@@ -48,7 +48,7 @@ class Heartbeat:
 
     @asynccontextmanager
     async def exclusively(self) -> AsyncIterator[None]:
-        """Block all other renewals."""
+        """Hold the renewal lock, so that nothing else renews the Lease during the block."""
         while not self._renewing.acquire(blocking=False):  # noqa: ASYNC110  (A blocking acquire would stall the loop.)
             await asyncio.sleep(0.1)
         try:
@@ -124,6 +124,6 @@ class Heartbeat:
         metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
         if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # The host's address may have changed.
             metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
-        metadata.pop("managedFields", None)  # The server maintains it.
+        metadata.pop("managedFields", None)  # The server keeps the stored value.
         body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
         self._lease = await client.update(LEASES, name, body, LEASE_NAMESPACE)

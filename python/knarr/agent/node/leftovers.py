@@ -34,7 +34,7 @@ FOLDERS = (
     "/run/containerd/s",
     "/run/containerd",
 )
-"""Folders that libcni and containerd's shims always create here, regardless of their own settings; inner ones first."""
+"""libcni and containerd's shims create these directories whatever their settings are. Children come first."""
 RESULTS = Path(FOLDERS[0])
 
 
@@ -76,7 +76,7 @@ def remove_cni_results(network: str, folder: Path = RESULTS) -> None:
             continue
         sandboxes = [link["sandbox"] for link in known["result"].get("interfaces", ()) if link.get("sandbox")]
         if known["networkName"] == network and not any(Path(sandbox).exists() for sandbox in sandboxes):
-            # there is also a record for the loopback plugin
+            # Remove all records of the container, including the loopback plugin's.
             for each in folder.glob(f"*-{known['containerId']}-*"):
                 each.unlink(missing_ok=True)
 

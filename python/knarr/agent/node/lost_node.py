@@ -25,12 +25,12 @@ from .teardown import remove_folders
 
 log = logging.getLogger(__name__)
 
-UNPLUG_SECONDS_MAX = 5.0
+LINK_REMOVAL_SECONDS_MAX = 5.0
 """How long to wait for the pods' links to vanish. The kernel destroys namespaces in the background."""
 
 
 def remove_lost_node(config: AgentConfig, node: str) -> None:
-    """Remove everything of the node from this machine and from its network namespace. Blocks. Raises OSError.
+    """Remove the node's processes, cgroups, network and directories. Blocks. Raises OSError.
 
     node: the id of the node. Its name is lost with the data, so the id cannot be computed from it.
     """
@@ -45,7 +45,7 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
     Cgroups.detect().remove_node(node)
     for name in namespaces_on_bridge(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
-    end_at = time.monotonic() + UNPLUG_SECONDS_MAX
+    end_at = time.monotonic() + LINK_REMOVAL_SECONDS_MAX
     while links("show", "master", config.bridge) and time.monotonic() < end_at:
         time.sleep(0.05)
     leftovers.remove(config)

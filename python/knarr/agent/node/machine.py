@@ -38,7 +38,7 @@ class Machine:
     pids: int
     pids_max: int
     memory_rss: int = 0  # anonymous memory
-    memory_used: int = 0  # with the page cache
+    memory_used: int = 0  # including the page cache
     cpu_ns: int = 0  # the CPU time since the boot
     measured_at: float = 0.0  # monotonic seconds
     nano_cores: int = 0  # the CPU usage since the previous measurement
@@ -103,7 +103,7 @@ def extended_resources_patch(status: Mapping[str, Any]) -> dict[str, str | None]
 
 
 def unreserved_resources(machine: Machine, config: AgentConfig) -> dict[str, int]:
-    """Capacity less system_reserved, by resource: millicores, bytes and process ids. By default, a tenth of the
+    """Return capacity minus system_reserved, in millicores, bytes and process ids. By default, a tenth of the
     process ids is reserved."""
     reserved = config.system_reserved
     return {

@@ -35,7 +35,7 @@ MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedu
 BEYOND_SHARE_REASON = "NamespaceBeyondShare"
 SYSTEM_NAMESPACE = "kube-system"
 HOG_FRACTION, MODEST_FRACTION, NEGLIGIBLE_FRACTION = 0.10, 0.05, 0.01
-"""Fractions of a resource's capacity that a namespace uses; see `select_victims`."""
+"""Fractions of the capacity by which `select_victims` classifies a namespace's usage."""
 TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
 
@@ -117,7 +117,7 @@ class Usage:
 
 def rank_for_eviction(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
-    are not counted per pod: disk usage stands for them."""
+    are not counted per pod: the pod's bytes on disk are used instead."""
 
     def order(usage: Usage) -> tuple[bool, int, int]:
         priority = usage.pod["spec"].get("priority") or 0
@@ -146,7 +146,7 @@ class PodDiskUsage(NamedTuple):
     namespace: str
     is_critical: bool
     used: int  # It includes the local volumes that the pod can write to.
-    ephemeral_excess: int  # the part outside these volumes, less the pod's request
+    ephemeral_excess: int  # the usage outside local volumes, minus the pod's request
 
 
 @dataclass

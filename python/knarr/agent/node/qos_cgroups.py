@@ -23,7 +23,7 @@ BATCH_SECONDS = 0.5
 """Pods that arrive within this time cause one update."""
 
 Settings = tuple[Limits, int | None]
-"""A group's limits, and its number of process ids."""
+"""A cgroup's CPU and memory settings, and its pid limit."""
 
 
 @dataclass(frozen=True)

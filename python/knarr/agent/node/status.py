@@ -27,7 +27,7 @@ from ..host.files import read_or_empty
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
-from .duplicate import duplicate_node_error, foreign_address, is_renewed
+from .duplicate import duplicate_node_error, foreign_address, is_lease_being_renewed
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import allocatable, capacity, extended_resources_patch, measure
 from .pressure import BEYOND_SHARE_REASON, DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -36,7 +36,7 @@ from .used_ports import ANNOTATION
 log = logging.getLogger(__name__)
 
 VOLUMES_ANNOTATION = "knarr.dev/volumes"
-"""The annotation with the folder for volumes of the class `local-path`."""
+"""This annotation names the directory for volumes of the class `local-path`."""
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
 """An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""
@@ -116,7 +116,7 @@ def conditions(
 
 
 def describe_failures(failures: Mapping[str, TaskFailure]) -> str:
-    """Names and reasons for a condition's message, critical tasks first."""
+    """Format the failed tasks for a condition's message, critical tasks first."""
     names = sorted(failures, key=lambda name: (not failures[name].critical, name))
     shown = [f"{name}: {failures[name].reason[:REASON_LENGTH_MAX]}" for name in names[:FAILURES_SHOWN_MAX]]
     if len(names) > len(shown):
@@ -180,7 +180,7 @@ class NodeStatus:
         self.health = TaskHealth(self.request_update)
         self.shutting_down = False
         self._loaded: Mapping[str, str] = {}
-        # The ranges that running pods have addresses from. A new Node requests them.
+        # A recreated Node requests the previous pod CIDRs, because running pods still have addresses from them.
         self._previous_cidrs = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._deleted = False
         self._reported_at = 0.0
@@ -240,7 +240,7 @@ class NodeStatus:
         self._deleted = True
 
     def pod_ranges(self) -> tuple[str, ...]:
-        """The ranges of this node's pods: the configured one, or those of the Node."""
+        """Return the configured pod CIDR or, if there is none, the CIDRs assigned to the Node."""
         return (self._config.pod_cidr,) if self._config.pod_cidr else pod_cidrs(self.node)
 
     def lacks_pod_cidr(self) -> bool:
@@ -312,7 +312,7 @@ class NodeStatus:
         return with_timestamps(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
 
     async def report_problem(self) -> None:
-        """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
+        """Report NotReady for a shutdown or a failed task. This writes only the conditions, and measures nothing."""
         try:
             await self._patch_status({"status": {"conditions": self._conditions("", heartbeat=False)}})
         except ApiError as error:
@@ -344,7 +344,7 @@ class NodeStatus:
                 log.warning("could not update the node status", extra={"error": error})
 
     async def register(self) -> None:
-        """Create the Node, or take over the one of an earlier run. Waits for the server as long as necessary."""
+        """Create the Node, or adopt it if it already exists. Waits for the server as long as necessary."""
         while True:
             try:
                 await self._register()
@@ -415,7 +415,7 @@ class NodeStatus:
             return "" if has_just_joined else str((lease.get("spec") or {}).get("renewTime") or "")
 
         async with self.heartbeat.exclusively():
-            if await is_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
+            if await is_lease_being_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
                 self.displacement = duplicate_node_error(name, other)
                 self.displaced.set()
                 await asyncio.Event().wait()

@@ -24,7 +24,7 @@ from . import leftovers
 log = logging.getLogger(__name__)
 
 GRACE_SECONDS = 2
-PARALLEL = 8
+CONCURRENT_CALLS_MAX = 8
 
 
 async def drain_and_remove(config: AgentConfig) -> None:
@@ -83,7 +83,7 @@ async def remove_sandboxes(
 ) -> Sequence[Sandbox]:
     """Remove the sandboxes with these labels, and return them. Their containers get SIGTERM and two seconds to exit.
     Raises RuntimeCallError if something could not be removed."""
-    limit = asyncio.Semaphore(PARALLEL)
+    limit = asyncio.Semaphore(CONCURRENT_CALLS_MAX)
 
     async def stop(container_id: str) -> None:
         async with limit:
@@ -121,5 +121,5 @@ def remove_folders(config: AgentConfig) -> None:
 
 
 def pods_on_disk(config: AgentConfig) -> set[str]:
-    """The uids of the pods with volumes or logs. The directory of the logs lasts as long as the runtime's records."""
+    """Return the uids of the pods with a volume or log directory. This includes every pod that the runtime knows."""
     return {path.name.rpartition("_")[2] for path in (*config.pods_dir.glob("*"), *config.logs_dir.glob("*_*_*"))}

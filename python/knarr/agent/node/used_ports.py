@@ -13,7 +13,7 @@ EPHEMERAL_PORT_MIN = 32768
 EPHEMERAL_SECONDS = 5.0
 """A high UDP port counts once it has been open for this long. Most belong to clients and would churn the Node."""
 PORTS_MAX = 4096
-"""Keeps the annotation small. The service proxy protects the other ports too."""
+"""The annotation lists at most this many ports. The service proxy also protects unlisted ports."""
 
 
 class UsedPorts:

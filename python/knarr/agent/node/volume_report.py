@@ -1,7 +1,7 @@
 """Lists the node's `local-path` volumes in an annotation of its Node.
 
 A node may not write PersistentVolumes. The provisioner reads this list, and records on each volume that its directory
-exists, which then outlasts the node's own records.
+exists. That mark survives even if the node loses its own records.
 """
 
 from __future__ import annotations

@@ -19,11 +19,11 @@ from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
 from ..volumes import Context, PodVolumes, Token, in_disk_thread
 from . import interrupted
 from . import step as steps
-from .container_start import ContainerStarter, StartFailed, read_termination
+from .container_start import ContainerStarter, StartFailed, read_termination_message
 from .env import Sources
 from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection, is_deleting
-from .pleg import SETTLE_SECONDS
+from .pleg import EXIT_POLL_DELAYS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probing.hooks import HookError, run_hook
 from .probing.probes import ContainerProbes
@@ -201,14 +201,14 @@ class PodActions:
 
     def _unread_messages(self) -> list[Container]:
         """The containers that have ended, and whose termination messages have not been read."""
-        if not self._shared.mounts:  # hollow containers write none
+        if not self._shared.mounts:  # Hollow containers write no termination messages.
             return []
         ended = (c for c in self.containers.values() if c.state is ContainerState.EXITED)
         return [c for c in ended if self._runs[c.id].message is None]
 
     async def _read_messages(self) -> None:
         for container in self._unread_messages():
-            read = partial(read_termination, self._shared.facts(), self.pod, container)
+            read = partial(read_termination_message, self._shared.facts(), self.pod, container)
             self._runs[container.id].message = container.message or await in_disk_thread(read)
 
     def _spawn(self, key: tuple[str, str], work: Any) -> None:
@@ -277,7 +277,7 @@ class PodActions:
         try:
             spec = self._starter.sandbox_request(self.pod, facts, attempt)
             if shared.pid_shares is not None:
-                shared.pid_shares.check_room(spec.cgroup_parent)
+                shared.pid_shares.check_sandbox_headroom(spec.cgroup_parent)
                 await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
@@ -390,7 +390,7 @@ class PodActions:
             )
         except StartFailed as failed:
             # On a restart, wait to see whether the sandbox died together with the container.
-            if await self._sandbox_died(sandbox, SETTLE_SECONDS if restarts else ()):
+            if await self._sandbox_died(sandbox, EXIT_POLL_DELAYS if restarts else ()):
                 # This is not the container's fault: it is restarted immediately in the next sandbox.
                 return
             retry_at = failed.retry_at or shared.clock() + steps.CRASH_BACKOFF_FIRST
@@ -481,8 +481,8 @@ class PodActions:
         run.grace = action.grace
         self._spawn(key, self._kill_container(action, first=current_grace is None))
 
-    def _release_kills(self, actions: Sequence[steps.Action]) -> None:
-        """Let the kills of sidecars continue that no longer have to wait for other containers."""
+    def _unblock_sidecar_kills(self, actions: Sequence[steps.Action]) -> None:
+        """Unblock the kill of each sidecar that no longer has to wait for other containers."""
         held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
         for container_id, run in self._runs.items():
             if run.may_stop is not None and container_id not in held:

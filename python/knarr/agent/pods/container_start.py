@@ -60,7 +60,7 @@ class ContainerStarter:
         self._sandbox_request: SandboxSpec | None = None
 
     def sandbox_request(self, pod: Mapping[str, Any], facts: NodeFacts, attempt: int) -> SandboxSpec:
-        """The sandbox's original request; its containers are created with the same values."""
+        """Return the sandbox's request. It is cached, so that its containers are created with the same values."""
         if self._sandbox_request is None or self._sandbox_request.attempt != attempt:
             self._sandbox_request = sandbox_spec(pod, facts, attempt)
         return self._sandbox_request
@@ -83,9 +83,9 @@ class ContainerStarter:
         record_event: RecordEvent,
         target: str = "",
     ) -> Container:
-        """Pull, create, start. Returns the running container. Raises StartFailed; records the Events.
+        """Pull the image, then create, start and return the container. Records Events. Raises StartFailed.
 
-        target: the container whose processes this one may see.
+        target: the id of the container whose PID namespace the new container joins.
         """
         name = container["name"]
         # Recompute `security`: a privileged ephemeral container starts only if the sandbox request is privileged.
@@ -102,7 +102,7 @@ class ContainerStarter:
         except ConfigError as error:
             raise _report_config_error(error, record_event) from None
 
-        async def configure(mounts: tuple[Mount, ...]) -> ContainerSpec:
+        async def build_spec(mounts: tuple[Mount, ...]) -> ContainerSpec:
             async with self._pools.loop_seconds.computing():
                 spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, block_volumes=self._volumes.container_devices(container))
@@ -121,7 +121,7 @@ class ContainerStarter:
             prepared = await self._prepare_mounts(pod, container, sandbox, attempt, facts)
             async with self._creating, self._pools.creations.hold():
                 container_id = await self._validate_and_create(
-                    sandbox.id, await configure(prepared), sandbox_request, record_event
+                    sandbox.id, await build_spec(prepared), sandbox_request, record_event
                 )
         except (OSError, RuntimeCallError) as error:
             raise _report_config_error(error, record_event) from None
@@ -149,7 +149,7 @@ class ContainerStarter:
         raise StartFailed("CreateContainerError", text)
 
     async def _create(self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec) -> str:
-        """Create a container. If a call whose response was lost took the name, remove its container and retry."""
+        """Create a container. If an earlier call left a container with this name, remove that and retry."""
         try:
             return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
         except RuntimeCallError as error:
@@ -207,7 +207,7 @@ def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], att
     return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
 
 
-def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
+def read_termination_message(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
     """Return a container's termination message. With FallbackToLogsOnError, a container that failed without a
     message gets the end of its log."""
     if TERMINATION_PATH not in container.annotations:

@@ -26,9 +26,9 @@ _REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
 _ESCAPE = re.compile(r"\$\$")
 _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
-"""The size limit of an expanded environment or command, above execve(2)'s. A small pod can expand without bound."""
+"""Limits an environment or command, whose $(VAR) expansion could grow without bound. execve(2) allows less."""
 VARIABLES_MAX = 100_000
-"""The variable limit for Services, and separately for envFrom. A short variable takes 10 times its length in RAM."""
+"""Services and envFrom may each add this many variables. A short variable takes 10 times its length in RAM."""
 
 
 class ConfigError(RuntimeCallError):
@@ -42,7 +42,7 @@ class Sources:
     config_maps: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     secrets: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     services: tuple[Mapping[str, Any], ...] = ()
-    allocatable: Mapping[str, str] = field(default_factory=dict)  # It stands in for limits that are not set.
+    allocatable: Mapping[str, str] = field(default_factory=dict)  # the defaults for unset limits
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
 

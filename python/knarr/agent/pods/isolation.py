@@ -69,7 +69,7 @@ def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
 def enforce(
     pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: IsolationSupport
 ) -> ContainerSpec:
-    """The spec with the mount options for this node. Its mounts begin with the container's volumeMounts. Raises
+    """Adapt the spec to this node's features. `spec.mounts` must begin with the container's volumeMounts. Raises
     ConfigError if the container would be less isolated than the pod requires."""
     if pod["spec"].get("hostUsers") is False:
         raise ConfigError("hostUsers: false is not supported: this node cannot run pods in a user namespace")
@@ -102,7 +102,7 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
 
 
 def _is_recursive_readonly(pod: Mapping[str, Any], mount: Mapping[str, Any], support: IsolationSupport) -> bool:
-    # Only the default handler's features are known.
+    # Assume no support with a RuntimeClass, because only the default handler's features are known.
     possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
     mode = mount.get("recursiveReadOnly")
     if mode == "Enabled" and not possible:

@@ -1,4 +1,4 @@
-"""How large a pod may be for a node. The API accepts larger ones, as Kubernetes does; they start no containers."""
+"""The node's limits on the size of a pod. The API accepts a larger pod, but its containers do not start."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class PodSize:
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
 
     def reserve(self, pools: Pools) -> str:
-        """Reserve the pod's containers and mounts in its namespace's shares, or nothing. Returns the error, or ""."""
+        """Reserve all of the pod's containers and mounts in its namespace's shares. Returns the error, or ""."""
         if self.excess:
             return self.excess
         namespace, uid = self._holder

@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0
 RECHECKED_REASONS = ("NodeAffinity", "TaintToleration")
-"""The scheduler may have seen newer labels or taints, so the Node is read again before such a rejection."""
+"""Before rejecting a pod for these reasons, read the Node again: the scheduler may have seen newer labels or taints."""
 
 
 class PodManager:
@@ -60,7 +60,7 @@ class PodManager:
         self._waiting: dict[str, dict[str, None]] = {}  # Each namespace has a queue of parked pods' uids.
         self._finishing: dict[str, ParkedPod] = {}
         self._pod_finished = Latch()
-        self._leftovers: set[str] = set()  # These parked pods have dead containers or logs.
+        self._parked_with_leftovers: set[str] = set()  # These parked pods have dead containers or logs.
         self.unclaimed_records: dict[str, PodRecords] = {}
 
     async def read_runtime(self) -> None:
@@ -74,7 +74,7 @@ class PodManager:
             self._orphans.remove_if_unknown(uid)
         for uid in pods_on_disk(self._config):
             if uid in self._table.parked:
-                self._leftovers.add(uid)
+                self._parked_with_leftovers.add(uid)
             elif self._orphans.is_orphan(uid):
                 await self._orphans.remove_files(uid)
 
@@ -82,8 +82,8 @@ class PodManager:
         """Free disk space by removing the containers and logs of finished pods."""
         for worker in self._table.all_workers():
             await worker.remove_dead()
-        while self._leftovers:
-            await self._orphans.remove(self._leftovers.pop())
+        while self._parked_with_leftovers:
+            await self._orphans.remove(self._parked_with_leftovers.pop())
 
     def on_change(self, key: tuple[str, str], pod: Object | None) -> None:
         self._pods_changed()
@@ -110,7 +110,7 @@ class PodManager:
     def _on_deleted(self, namespace: str, uid: str) -> None:
         self._table.retrying.pop(uid, None)
         self._finishing.pop(uid, None)
-        has_leftovers = uid in self._leftovers
+        has_leftovers = uid in self._parked_with_leftovers
         self._unpark(namespace, uid)
         if uid in self._table.workers:
             self._table.workers[uid].on_deleted()
@@ -127,7 +127,7 @@ class PodManager:
             workers[uid].update(pod)
         elif self._node.shutting_down:
             return
-        elif force or self._is_on_node(pod) or self._fits_memory_share(pod, entry.memory_bytes):
+        elif force or self._was_started_by_earlier_agent(pod) or self._fits_memory_share(pod, entry.memory_bytes):
             self._start_worker(pod)
         else:
             self._park(pod, entry)
@@ -137,7 +137,7 @@ class PodManager:
             self._finishing[uid] = entry
             self._pod_finished.set()
 
-    def _is_on_node(self, pod: Object) -> bool:
+    def _was_started_by_earlier_agent(self, pod: Object) -> bool:
         """Whether an earlier run of the agent has started the pod and not cleaned it up."""
         uid = pod["metadata"]["uid"]
         sandboxes = self.unclaimed_records.get(uid, PodRecords()).sandboxes
@@ -146,7 +146,7 @@ class PodManager:
         return any(sandbox.ready for sandbox in sandboxes) or (self._config.pods_dir / uid).exists()
 
     def _fits_memory_share(self, pod: Object, size: int) -> bool:
-        """Whether the pod fits its namespace's share. False for a parked pod, whose records `_resume` must read."""
+        """Whether the pod fits its namespace's share. Always False for a parked pod: only `_resume` starts it."""
         metadata = pod["metadata"]
         return metadata["uid"] not in self._table.parked and self._pools.pod_bytes.fits(metadata["namespace"], size)
 
@@ -190,17 +190,17 @@ class PodManager:
     async def retire_finished(self) -> None:
         """Move finished pods to a share of their own, so that they never keep new pods from starting."""
         while True:
-            for uid in [uid for uid in self._finishing if self._table.workers[uid].is_settled]:
-                self._retire(self._table.workers[uid], self._finishing.pop(uid))
+            for uid in [uid for uid in self._finishing if self._table.workers[uid].is_finished_and_idle]:
+                self._move_to_finished_share(self._table.workers[uid], self._finishing.pop(uid))
             await (asyncio.sleep(POLL_SECONDS) if self._finishing else self._pod_finished.wait())
 
-    def _retire(self, worker: PodWorker, entry: ParkedPod) -> None:
+    def _move_to_finished_share(self, worker: PodWorker, entry: ParkedPod) -> None:
         self._pools.pod_bytes.set(worker.namespace, worker.uid, 0)
         if not self._pools.finished_pod_bytes.request(worker.namespace, worker.uid, entry.memory_bytes):
             self._worker_tasks[worker.uid].cancel()
             self._remove_worker(worker)
             self._table.parked[worker.uid] = entry
-            self._leftovers.add(worker.uid)
+            self._parked_with_leftovers.add(worker.uid)
 
     def _park(self, pod: Object, entry: ParkedPod) -> None:
         namespace, uid = pod["metadata"]["namespace"], pod["metadata"]["uid"]
@@ -217,7 +217,7 @@ class PodManager:
     def _unpark(self, namespace: str, uid: str) -> None:
         self._table.parked.pop(uid, None)
         self._waiting.get(namespace, {}).pop(uid, None)
-        self._leftovers.discard(uid)
+        self._parked_with_leftovers.discard(uid)
 
     async def _resume_waiting(self, namespace: str) -> None:
         TENANT.set(namespace)
@@ -238,14 +238,14 @@ class PodManager:
         pod, records = await self._read_pod_and_records(namespace, self._table.parked[uid].name, uid)
         entry = self._table.parked.get(uid)
         if pod is None or entry is None or entry.resource_version != pod["metadata"]["resourceVersion"]:
-            return  # The watch has another revision, and a worker must get them in order.
+            return  # Wait until the watch has caught up, because a worker must get revisions in order.
         self.unclaimed_records[uid] = records
         self._dispatch(pod, force=True)
         if entry.is_deleting and uid in self._worker_tasks:  # Only one pod at a time may exceed the share.
             await asyncio.wait((self._worker_tasks[uid],))
 
     async def load_parked(self, namespace: str, name: str) -> PodWorker | None:
-        """Return a worker that is not run, for serving the logs of a parked pod. Raises ApiError, RuntimeCallError."""
+        """Load a parked pod into an inactive worker, to serve its logs. Raises ApiError, RuntimeCallError."""
         if (uid := self._uids.get((namespace, name), "")) not in self._table.parked:
             return None
         pod, records = await self._read_pod_and_records(namespace, name, uid)

@@ -62,7 +62,7 @@ class ObservedState:
     gone: bool = False  # The object is no longer in the API.
     restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
     hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
-    resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # those in effect, by container id
+    resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # applied, by container id
     resize: tuple[Mapping[str, str], ...] = ()  # the conditions of an unfinished resize
     dead: frozenset[str] = frozenset()  # ids of unready sandboxes that may still hold an address and host ports
     shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
@@ -80,7 +80,7 @@ class ObservedState:
 
 
 def timestamp(nanoseconds: int) -> str | None:
-    """RFC 3339 in whole seconds, as metav1.Time; None for 0."""
+    """Format a time as metav1.Time (RFC 3339, whole seconds). Returns None for 0."""
     return _rfc3339(nanoseconds // 1_000_000_000) if nanoseconds else None
 
 

@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 LIST_SECONDS = 30.0
 LIST_SECONDS_WITHOUT_EVENTS = 1.0
 LIST_FAILURES_MAX = 10
-"""Lists that may fail in a row before the node reports it. A few fail whenever the runtime restarts."""
-UNKNOWN_MAX = 1024
+"""The node reports a failure after this many consecutive failed lists. A few fail whenever the runtime restarts."""
+UNKNOWN_EXITS_MAX = 1024
 """How many exits of unknown containers are remembered."""
-SETTLE_SECONDS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
+EXIT_POLL_DELAYS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
 """The delays between polls after an exit event. The runtime updates its record shortly after the event."""
 
 
@@ -61,7 +61,7 @@ class Pleg:
         orphan: Callable[[str], None],
     ) -> None:
         self._runtime, self._labels = runtime, {AGENT_LABEL: instance}
-        self._workers, self._orphan = workers, orphan
+        self._workers, self._on_orphan = workers, orphan
         self._has_events = False
         self._unknown_exits: dict[str, None] = {}
         self._needs_list = False
@@ -115,7 +115,7 @@ class Pleg:
             await asyncio.sleep(backoff.next())
 
     async def _handle_container_events(self, container_id: str) -> None:
-        """Handle a container's events in a separate task, which takes seconds if only a child was OOM-killed."""
+        """Handle one container's events. It needs its own task: it polls for seconds after a child's OOM kill."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False
@@ -132,7 +132,7 @@ class Pleg:
                 await self._await_sandbox_exit(worker, container_id)
                 return
         self._unknown_exits[container_id] = None
-        if len(self._unknown_exits) > UNKNOWN_MAX:
+        if len(self._unknown_exits) > UNKNOWN_EXITS_MAX:
             del self._unknown_exits[next(iter(self._unknown_exits))]
 
     def exited_during_start(self, container_id: str) -> bool:
@@ -141,7 +141,7 @@ class Pleg:
 
     async def await_exit(self, worker: Worker, container_id: str) -> None:
         """Poll a container after its exit event, until the runtime's record shows the exit."""
-        for delay in SETTLE_SECONDS:
+        for delay in EXIT_POLL_DELAYS:
             try:
                 container = await self._runtime.container(container_id)
             except RuntimeCallError:
@@ -152,7 +152,7 @@ class Pleg:
             await asyncio.sleep(delay)
 
     async def _await_sandbox_exit(self, worker: Worker, sandbox_id: str) -> None:
-        for delay in SETTLE_SECONDS:
+        for delay in EXIT_POLL_DELAYS:
             try:
                 sandbox = await self._runtime.sandbox(sandbox_id)
             except RuntimeCallError:
@@ -182,7 +182,7 @@ class Pleg:
             except RuntimeCallError as error:
                 log.info("could not list the containers", extra={"error": error})
                 self._needs_list = True
-                failures += not error.not_found  # a container was removed during the list
+                failures += not error.not_found  # Do not count a container that was removed during the list.
                 if failures >= LIST_FAILURES_MAX:
                     report_failure(f"could not list the containers: {error}")
             else:
@@ -210,12 +210,12 @@ class Pleg:
                     raise
                 self._needs_list = True  # A container or sandbox vanished during the list. List again soon.
         for uid in sandboxes.keys() - workers.keys() - before.keys():
-            self._orphan(uid)
+            self._on_orphan(uid)
 
     async def _sync_worker(
         self, worker: Worker, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]
     ) -> None:
-        if _states(sandboxes, containers) == _states(worker.sandboxes, worker.containers):
+        if _comparable_states(sandboxes, containers) == _comparable_states(worker.sandboxes, worker.containers):
             return
         before = dict(worker.sandboxes), dict(worker.containers)
         new_sandboxes, new_containers = {}, {}
@@ -229,5 +229,5 @@ class Pleg:
             worker.on_relist(new_sandboxes, new_containers)
 
 
-def _states(sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> object:
+def _comparable_states(sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> object:
     return {key: each.ready for key, each in sandboxes.items()}, {key: each.state for key, each in containers.items()}

@@ -75,18 +75,18 @@ class NodeFacts:
 
 
 def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Init containers, then containers, then ephemeral ones."""
+    """List the pod's init, main and ephemeral containers, in this order."""
     spec = pod["spec"]
     return [*spec.get("initContainers", ()), *spec.get("containers", ()), *spec.get("ephemeralContainers", ())]
 
 
 def container_hash(container: Mapping[str, Any]) -> str:
     """Hash the fields whose change requires a new container. Only the image can change in a running pod."""
-    return _hash(container["name"], container.get("image", ""))
+    return _hash_name_and_image(container["name"], container.get("image", ""))
 
 
 @lru_cache(maxsize=1024)  # Every sync of a pod needs it.
-def _hash(name: str, image: str) -> str:
+def _hash_name_and_image(name: str, image: str) -> str:
     return hashlib.sha256(json.dumps([name, image]).encode()).hexdigest()[:8]
 
 
@@ -142,7 +142,7 @@ def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
 
 
 def _merge_options(old: Iterable[str], new: Iterable[str]) -> list[str]:
-    """A new option replaces an old one of the same name."""
+    """Merge resolv.conf options. A new option replaces an old option of the same name."""
     by_name = {option.partition(":")[0]: option for option in new}
     return [*(option for option in old if option.partition(":")[0] not in by_name), *by_name.values()]
 
@@ -168,7 +168,7 @@ def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple
 
 
 def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
-    """The messages of the event DNSConfigForming: what does not fit into the pod's resolv.conf."""
+    """Return a DNSConfigForming message for each list that is too long for the pod's resolv.conf."""
     servers, searches, _ = _requested_dns(pod, node)
     warnings = []
     if len(servers) > DNS_SERVERS_MAX:
@@ -209,7 +209,7 @@ def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, 
 
 
 def _truncate_searches(searches: Sequence[str]) -> tuple[str, ...]:
-    """The search domains within the resolvers' limits. Some versions of glibc abort at a name that is too long."""
+    """Drop the search domains beyond the resolver's limits. Some versions of glibc abort at a name that is too long."""
     kept = [name for name in searches[:DNS_SEARCHES_MAX] if len(name) <= DNS_NAME_BYTES_MAX]
     while len(" ".join(kept)) > DNS_SEARCH_LINE_BYTES_MAX:
         kept.pop()
@@ -221,7 +221,7 @@ def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
 
 
 def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
-    """/etc/hosts for the pod's containers. host_file: the node's file, for pods in its network namespace."""
+    """Render the pod's /etc/hosts. `host_file` is the node's /etc/hosts, which hostNetwork pods get."""
     spec = pod["spec"]
     if spec.get("hostNetwork"):
         text = "# Kubernetes-managed hosts file (host network).\n" + host_file

@@ -50,13 +50,13 @@ SYNC_SECONDS = 30.0
 POD_BYTES_MAX = 32 << 20
 """The memory limit for all objects that one pod references."""
 _NAME = re.compile(r"[a-z0-9.-]{1,253}")
-"""Matches all valid names. A pod may refer to any text, which must not become part of a selector."""
+"""Names are checked against this before they go into a field selector, because a pod may refer to any text."""
 
 Key = tuple[str, str, str]
 """(kind, namespace, name); the namespace is "" for cluster-scoped kinds."""
 
 
-def _key(kind: str, namespace: str, name: str) -> Key:
+def _cache_key(kind: str, namespace: str, name: str) -> Key:
     return kind, namespace if KINDS[kind].namespaced else "", name
 
 
@@ -65,13 +65,13 @@ def _is_root_ca(key: Key) -> bool:
     return (key[0], key[2]) == ("ConfigMap", "kube-root-ca.crt")
 
 
-def _selector(key: Key) -> str:
+def _field_selector(key: Key) -> str:
     return f"metadata.name={key[2]}"
 
 
 def _watch_weight(key: Key) -> int:
     """Return the weight of this object's watch in the API server's watch limit."""
-    return 1 + len(_selector(key)) // 256
+    return 1 + len(_field_selector(key)) // 256
 
 
 def _memory_bytes(value: object) -> int:
@@ -113,7 +113,7 @@ class ObjectCache:
         """Start watching the objects (kind, name) that the pod uses; the set can only grow. If the namespace's share
         cannot fit all new watches, none starts. Each call retries the objects that did not fit."""
         user = self._users.setdefault(uid, _PodReferences())
-        keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
+        keys = {_cache_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
         fits = self._watches.fits(namespace, sum(_watch_weight(key) for key in keys if key not in self._watched))
         for key in keys:
             if (fits or _is_root_ca(key)) and key not in self._watched:
@@ -156,7 +156,7 @@ class ObjectCache:
         """Return the object, or None if it does not exist. Raises ConfigError if it is unread or over a limit."""
         if not _NAME.fullmatch(name):
             return None
-        watched = self._watched.get(key := _key(kind, namespace, name))
+        watched = self._watched.get(key := _cache_key(kind, namespace, name))
         if watched is None or uid not in watched.users:
             why = f"the namespace has used up its share of this node's watches (at most {self._watches.share})"
         elif watched.size > watched.held_bytes or not watched.synced.is_set():
@@ -167,15 +167,15 @@ class ObjectCache:
 
     def _start_watch(self, key: Key) -> tuple[asyncio.Task[Any], asyncio.Event]:
         def handler(_name: tuple[str, str], item: Object | None) -> None:
-            self._store(key, item)
+            self._cache_object(key, item)
             for uid in list(self._watched[key].users):
                 self._changed(uid)
 
         sink = VersionSink(handler)
-        informer = Informer(self._client, KINDS[key[0]], sink, namespace=key[1], field_selector=_selector(key))
+        informer = Informer(self._client, KINDS[key[0]], sink, namespace=key[1], field_selector=_field_selector(key))
         return self._tasks.supervise("/".join(key), informer.run, critical=False), informer.synced
 
-    def _store(self, key: Key, item: Object | None) -> None:
+    def _cache_object(self, key: Key, item: Object | None) -> None:
         watched = self._watched[key]
         self._set_content(key, None)
         if item is not None:  # Drop managedFields and annotations, which are larger than the data.
@@ -266,7 +266,7 @@ class TokenCache:
         return cached is not None and key_id_of_token(cached.token.value) != key_id
 
     async def get(self, pod: Mapping[str, Any], audience: str, seconds: int) -> Token:
-        """The cached token, or a new one if that is due. If renewal fails, the old token is used as long as it is
+        """Return the cached token, renewing it if due. If renewal fails, the old token is used as long as it is
         valid. Raises VolumeError."""
         metadata = pod["metadata"]
         key = (metadata["uid"], audience, seconds)

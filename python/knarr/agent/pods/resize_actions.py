@@ -24,7 +24,7 @@ class Resizer:
     shared: WorkerContext
     uid: str
     wanted: dict[str, Any]
-    restart: Callable[[Container, str], None]  # It takes the message for the Event.
+    restart: Callable[[Container, str], None]  # restarts a container, with this message in the Event
     record_event: Callable[[str, str], None]
     allocated: dict[str, Resources] = field(default_factory=dict)  # the allocated resources, by container name
     applied: dict[str, Resources] = field(default_factory=dict)  # the resources in effect, by container id

@@ -58,17 +58,17 @@ def shares(millicores: int) -> int:
 
 
 def cpu_weight(cpu_shares: int) -> int:
-    """Shares of cgroup v1 (2 to 262144) as a weight of v2 (1 to 10000)."""
+    """Convert cgroup v1 CPU shares (2 to 262144) to a v2 weight (1 to 10000)."""
     return 1 + (max(cpu_shares, SHARES_MIN) - SHARES_MIN) * 9999 // (SHARES_MAX - SHARES_MIN)
 
 
 def quota(millicores: int) -> int:
-    """CFS quota in us per QUOTA_PERIOD_US; 0 for no limit."""
+    """Convert millicores to a CFS quota in microseconds per QUOTA_PERIOD_US. 0 means no limit."""
     return min(max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US), LIMIT_MAX) if millicores else 0
 
 
 def _amount(owner: Mapping[str, Any], part: str, name: str) -> Fraction:
-    """One of the "requests" or "limits" of a container or a pod's spec; 0 if it is not set."""
+    """Return a resource's request or limit in a container or pod spec, or 0 if it is not set."""
     return amount((owner.get("resources") or {}).get(part), name)
 
 
@@ -77,7 +77,7 @@ def container_limits(
 ) -> Limits:
     """Return the container's cgroup values. `memory_capacity` is the node's, and `unified` has cgroup v2 files."""
     requests = (container.get("resources") or {}).get("requests") or {}
-    # Runtimes such as the JVM read their own cgroup, so a pod-level limit must show there too.
+    # Fall back to the pod-level limits, because programs such as the JVM read only their container's cgroup.
     cpu_limit = milli(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))
     memory = whole(_amount(container, "limits", "memory") or _amount(pod["spec"], "limits", "memory"))
     cpu_request = milli(amount(requests, "cpu")) if "cpu" in requests else cpu_limit
@@ -100,7 +100,7 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
         return bool(_amount(spec, "limits", name)) or all(_amount(c, "limits", name) for c in members)
 
     limits = pod_total(spec, "limits")
-    # An overhead does not lift a BestEffort pod above the others of its class.
+    # Ignore a BestEffort pod's overhead, so that all BestEffort pods get the same CPU weight.
     request = 0 if qos_class(pod) == "BestEffort" else pod_total(spec, "requests")["cpu"]
     return _cgroup_limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
 
@@ -133,7 +133,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
         return GUARANTEED_OOM_SCORE
     if qos == "BestEffort":
         return BESTEFFORT_OOM_SCORE
-    share = _memory_share(spec)
+    share = _unclaimed_memory_per_container(spec)
 
     def score(one: Mapping[str, Any]) -> int:
         value = 1000 - 1000 * (whole(_amount(one, "requests", "memory")) + share) // memory_capacity
@@ -147,7 +147,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
     return score(container)
 
 
-def _memory_share(spec: Mapping[str, Any]) -> int:
+def _unclaimed_memory_per_container(spec: Mapping[str, Any]) -> int:
     """Return each container's equal share of the pod-level memory request that no container claims, in bytes."""
     request = whole(_amount(spec, "requests", "memory"))
     if not request:

@@ -110,22 +110,22 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
     shared = pod["spec"].get("securityContext") or {}
     own = container.get("securityContext") or {}
 
-    def pick(name: str) -> Any:
+    def effective_value(name: str) -> Any:
         return own[name] if own.get(name) is not None else shared.get(name)
 
     privileged = bool(own.get("privileged"))
-    user = pick("runAsUser")
+    user = effective_value("runAsUser")
     username = ""
     if user is None and image is not None:
         username = image.username if image.uid is None else ""
         # An image without a user runs as root. The CRI does not accept a group without a user.
         user = None if username else image.uid or 0
-    check_non_root(pod, container, pick("runAsNonRoot"), pick("runAsUser"), image)
+    check_non_root(pod, container, effective_value("runAsNonRoot"), effective_value("runAsUser"), image)
     capabilities = own.get("capabilities") or {}
     unmasked = privileged or own.get("procMount") == "Unmasked"
     return Security(
         user=user,
-        group=pick("runAsGroup"),
+        group=effective_value("runAsGroup"),
         username=username,
         supplemental_groups=_supplemental_groups(pod),
         supplemental_groups_strict=shared.get("supplementalGroupsPolicy") == "Strict",
@@ -134,9 +134,9 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
         no_new_privs=own.get("allowPrivilegeEscalation") is False,
         add_capabilities=tuple(capabilities.get("add") or ()),
         drop_capabilities=tuple(capabilities.get("drop") or ()),
-        seccomp="Unconfined" if privileged else seccomp(pick("seccompProfile")),
+        seccomp="Unconfined" if privileged else seccomp(effective_value("seccompProfile")),
         apparmor=apparmor(pod, container),
-        selinux=_selinux_label(pick("seLinuxOptions")),
+        selinux=_selinux_label(effective_value("seLinuxOptions")),
         masked_paths=() if unmasked else MASKED_PATHS,
         readonly_paths=() if unmasked else READONLY_PATHS,
     )

@@ -68,7 +68,7 @@ def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
     entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), {})
     last = (entry.get("lastState") or {}).get("terminated") or {}
-    # The status that reported the loss of a running container has already counted its restart.
+    # Do not count the restart of a lost container twice: the status that reported the loss includes it.
     uncounted = _is_running_or_terminated(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
     return int(entry.get("restartCount", 0)) + uncounted
 
@@ -108,9 +108,9 @@ def container_status(
     """One entry of containerStatuses. old: the last reported entry, for containers that the runtime no longer knows."""
     name, spec = container["name"], pod["spec"]
     found = observed.containers.get(name, ())
-    is_hooked = bool(found) and found[0].id in observed.hooks and found[0].state is ContainerState.RUNNING
-    if is_hooked:
-        # It counts as running once its postStart hook has finished; until then the previous state is shown.
+    is_in_post_start = bool(found) and found[0].id in observed.hooks and found[0].state is ContainerState.RUNNING
+    if is_in_post_start:
+        # Show the previous state until the postStart hook has finished.
         found = found[1:]
     newest = found[0] if found else None
     status: dict[str, Any] = {
@@ -158,7 +158,7 @@ def container_status(
     restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not is_deleting(pod))
     # Show a container that restarts despite its policy as waiting: the API would not let it leave `terminated`.
     is_replaced = (
-        not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
+        not restarts and "terminated" in status["state"] and (is_in_post_start or _is_restarting(pod, name, observed))
     )
     if not ended and (is_replaced or (restarts and failure is not None)):
         if "terminated" in status["state"]:
@@ -399,7 +399,7 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     for entry in ephemeral:  # they have no probes, and are never ready
         entry["ready"] = False
         del entry["started"]
-    # A request to end the pod comes too late if it has already succeeded.
+    # Ignore a rejection if the pod has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
     pod_phase = phase(pod, init, main, terminal)

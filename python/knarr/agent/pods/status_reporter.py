@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 INTERVAL_SECONDS = 0.1
 """Minimum time between two writes of a pod's status."""
 PROGRESS_DELAY_SECONDS = 0.5
-"""How long a status that only describes progress waits, because a newer one probably follows."""
+"""A status that is not urgent is delayed this long, because a newer status probably follows."""
 _MERGE_KEYS = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip"}
 
 
@@ -37,7 +37,7 @@ def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, An
             continue
         if name in _MERGE_KEYS:
             if name == "conditions":
-                # Conditions of others (readiness gates) are not ours to write.
+                # Skip the conditions that other controllers own, such as readiness gates.
                 before, after = ([c for c in part or () if is_node_owned(c)] for part in (before, after))
             entries = _keyed_list_patch(_MERGE_KEYS[name], before or (), after or ())
             if entries:
@@ -130,7 +130,7 @@ class Reporter:
     def _revert_foreign_changes(self, pod: Mapping[str, Any]) -> None:
         stored = pod.get("status") or {}
         if stored.get("phase") in ("Succeeded", "Failed") or owned_fields(stored) == owned_fields(self._sent):
-            # A pod that has ended does not start again, whoever ended it.
+            # Never revert a final phase, even if another client has set it.
             return
         self._sent = stored
         self._update_patch()
@@ -149,7 +149,7 @@ class Reporter:
             self._latch.set()
 
     async def flush(self) -> None:
-        """Wait until the server has the last status, which is then sent immediately."""
+        """Send the pending status now, and wait until the server has it."""
         if not self._idle.is_set():
             self._flushing = True
             self._latch.set()

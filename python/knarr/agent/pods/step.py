@@ -61,7 +61,7 @@ class RemoveSandbox:
 class StartContainer:
     name: str
     restarts: int  # the restart count to report
-    backoff: CrashBackoff | None = None  # It is remembered when the container starts.
+    backoff: CrashBackoff | None = None  # the back-off to record once the container has started
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ class KillContainer:
     grace: int  # seconds, including the preStop hook
     message: str  # for the Event `Killing`
     reason: str = ""
-    held: bool = False  # The signal waits for other containers, but not beyond the grace period.
+    held: bool = False  # Delay SIGTERM until other containers have stopped, at most for the grace period.
 
 
 @dataclass(frozen=True)
@@ -170,7 +170,7 @@ def _plan_stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action,
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
         grace = min(grace, observed.shutdown_grace)
-    kills = _plan_kills(pod, observed.all_running(), max(grace, 1))  # even a forced deletion starts the hooks
+    kills = _plan_kills(pod, observed.all_running(), max(grace, 1))  # At least 1 s, so that preStop hooks start.
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
@@ -338,7 +338,7 @@ def _kill_if_needed(
 def _plan_start(
     pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan
 ) -> bool:
-    """Add the container's start to the plan, or its wait. Returns whether it starts now."""
+    """Plan the container's start, or the time to try again. Returns whether it starts now."""
     name = container["name"]
     if not observed.volumes_ready:
         # Sandbox and volumes are created concurrently; a container needs both.

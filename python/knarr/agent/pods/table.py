@@ -50,7 +50,7 @@ class PodTable:
 
     def cgroups(self, facts: NodeFacts) -> dict[str, str]:
         """Map the cgroup of each pod that may have processes to its namespace."""
-        return {cgroup(w.pod, facts): w.namespace for w in self.workers.values() if not w.is_settled}
+        return {cgroup(w.pod, facts): w.namespace for w in self.workers.values() if not w.is_finished_and_idle}
 
     def annotations(self, uid: str) -> Mapping[str, str] | None:
         worker = self.workers.get(uid)

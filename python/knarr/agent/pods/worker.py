@@ -78,7 +78,7 @@ class PodWorker(PodActions):
         return self._gone or is_finished(self.pod)
 
     @property
-    def is_settled(self) -> bool:
+    def is_finished_and_idle(self) -> bool:
         """Whether the pod has finished, and there is nothing to do until it is deleted."""
         has_work = self._running_actions or self._gone or is_deleting(self.pod)
         return self._cleaned and self._reporter.is_idle and not has_work
@@ -228,7 +228,7 @@ class PodWorker(PodActions):
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
         self._report_status(decision, now)
-        self._release_kills(decision.actions)
+        self._unblock_sidecar_kills(decision.actions)
         for action in decision.actions:
             self.begin(action)
         if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._running_actions):
@@ -318,12 +318,12 @@ class PodWorker(PodActions):
     # Resources
 
     def _sync_limits(self, now: float) -> float:
-        """Reserve the pod's part of its namespace's shares. Returns when to try again."""
+        """Check the node's limits, and reserve room in the namespace's shares. Returns the time of the next retry."""
         if self._is_ending():
             return math.inf
         no_disk = "" if self.has_started() or self._size.excess else self._shared.check_disk_share(self.pod)
         before, self._beyond_limit = self._beyond_limit, no_disk or self._size.reserve(self._shared.pools)
-        # Only a new first sentence gets an Event. The rest has figures that keep changing.
+        # Record an Event only if the message's first sentence changes, because the figures after it change often.
         if self._beyond_limit.partition(". ")[0] not in ("", before.partition(". ")[0]):
             what = "container" if self._is_blocked_by_limit() else "ephemeral container"
             self._warn(limits.REASON, f"No {what} can start: {self._beyond_limit}")

@@ -87,8 +87,8 @@ class RuntimeInfo:
     network_ready: bool = True
     message: str = ""  # why it or its network is not ready
     cgroup_driver: CgroupDriver = "cgroupfs"  # With "systemd", a cgroup_parent must be the path of a slice.
-    recursive_readonly: bool = False  # Its default handler supports such mounts.
-    selinux: bool = False  # It labels containers.
+    recursive_readonly: bool = False  # Its default handler supports recursive read-only mounts.
+    selinux: bool = False  # It applies SELinux labels to containers.
     strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
     _: KW_ONLY
 

@@ -62,7 +62,7 @@ _PROPAGATION = {
 
 
 class CriRuntime:
-    """A Runtime over `endpoint` (`unix:///path`). pod_uids(): the pods that may have records there."""
+    """A CRI client for `endpoint` (`unix:///path`). `pod_uids` names the pods to query if a full list is too large."""
 
     def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
         self._pod_uids = pod_uids

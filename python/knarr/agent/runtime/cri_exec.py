@@ -20,7 +20,7 @@ from ._cri import cri_pb2 as pb
 from .grpc import to_runtime_error
 
 READ_SECONDS = 5.0
-"""After this long the next read begins, in case a runtime sends its headers before the command has ended."""
+"""A read blocks other reads at most this long, because a runtime may send headers before the command ends."""
 
 
 class ExecClient:

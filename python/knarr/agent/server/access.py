@@ -22,7 +22,7 @@ from knarr.client.resources import SUBJECT_ACCESS_REVIEWS, TOKEN_REVIEWS
 
 TOKEN_SECONDS = 120.0
 ALLOWED_SECONDS, REFUSED_SECONDS = 300.0, 30.0
-ANSWERS_MAX = 1024
+CACHED_REVIEWS_MAX = 1024
 """The limit of cached review results. The oldest is evicted first."""
 REVIEWS_MAX = 8
 """The limit of concurrent reviews. They share the node's API limits with its Lease renewals."""
@@ -55,7 +55,7 @@ def path_segments(path: str) -> list[str]:
 
 
 def is_trusted(groups: Sequence[str], path: str) -> bool:
-    """Whether these groups of a client certificate are enough for the path."""
+    """Whether a client certificate with these groups may access the path without a review."""
     return "system:masters" in groups or ("system:nodes" in groups and path_segments(path)[:1] == ["images"])
 
 
@@ -105,7 +105,7 @@ class Access:
 
     async def _authenticate(self, token: str) -> UserInfo | None:
         key = hashlib.sha256(token.encode()).digest()
-        if (cached := self._cached_answer(key)) is not None:
+        if (cached := self._cached_review(key)) is not None:
             assert isinstance(cached, UserInfo)
             return cached
         body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
@@ -119,12 +119,12 @@ class Access:
         extra = tuple((name, tuple(values)) for name, values in sorted((info.get("extra") or {}).items()))
         user = UserInfo(info.get("username", ""), tuple(info.get("groups") or ()), info.get("uid") or "", extra)
         if self._clock() >= self._caches_tokens_from:
-            self._cache_answer(key, TOKEN_SECONDS, user)
+            self._cache_review(key, TOKEN_SECONDS, user)
         return user
 
     async def _authorize(self, user: UserInfo, verb: str, subresource: str) -> bool:
         key = (user, verb, subresource)
-        if (cached := self._cached_answer(key)) is not None:
+        if (cached := self._cached_review(key)) is not None:
             return bool(cached)
         attributes = {
             "verb": verb,
@@ -143,19 +143,19 @@ class Access:
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
         status = await self._create_review(SUBJECT_ACCESS_REVIEWS, body)
         allowed = bool(status.get("allowed"))
-        self._cache_answer(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
+        self._cache_review(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
         return allowed
 
     async def _create_review(self, resource: Resource, body: dict[str, Any]) -> Mapping[str, Any]:
         async with self._reviews:
             return (await self._client.create(resource, body)).get("status") or {}
 
-    def _cached_answer(self, key: Any) -> Any:
+    def _cached_review(self, key: Any) -> Any:
         until, answer = self._cache.get(key, (0.0, None))
         return answer if self._clock() < until else None
 
-    def _cache_answer(self, key: Any, seconds: float, answer: Any) -> None:
+    def _cache_review(self, key: Any, seconds: float, answer: Any) -> None:
         self._cache.pop(key, None)
-        while len(self._cache) >= ANSWERS_MAX:
+        while len(self._cache) >= CACHED_REVIEWS_MAX:
             del self._cache[next(iter(self._cache))]
         self._cache[key] = (self._clock() + seconds, answer)

@@ -95,7 +95,7 @@ class Bridge:
 
 
 def _mtime_ns(path: Path) -> int:
-    """Returns 0 if the file cannot be read."""
+    """Return the file's modification time, or 0 if it cannot be read."""
     try:
         return path.stat().st_mtime_ns
     except OSError:
@@ -135,7 +135,7 @@ class NodeApi:
             self._server.reload_certificate()
 
     def revoke(self, host: str, valid_from: int) -> None:
-        """Reject the host's certificates from a join before `valid_from`."""
+        """Reject the certificates that the host got by joining before `valid_from`."""
         self._access.forget_tokens()
         if self._server is not None:
             self._server.revoke(host, valid_from)

@@ -287,13 +287,13 @@ class Handlers:
         if container.state is not ContainerState.RUNNING:
             raise LookupError(f'container not found ("{name}")')
 
-        def flag(*names: str) -> bool:
+        def is_flag_set(*names: str) -> bool:
             return any((query.get(n) or [""])[-1] in ("1", "true") for n in names)
 
-        tty = flag("tty")
-        stdin, stdout = flag("input", "stdin"), flag("output", "stdout")
-        # A terminal has one output; the CRI refuses stderr beside it.
-        stderr = flag("error", "stderr") and not tty
+        tty = is_flag_set("tty")
+        stdin, stdout = is_flag_set("input", "stdin"), is_flag_set("output", "stdout")
+        # Drop stderr with a TTY, because the CRI rejects that combination.
+        stderr = is_flag_set("error", "stderr") and not tty
         if not (stdin or stdout or stderr):
             raise ValueError("you must specify at least 1 of stdin, stdout, stderr")
         if verb == "attach":

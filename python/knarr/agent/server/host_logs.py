@@ -24,7 +24,7 @@ def open_entry(root: Path, parts: Sequence[str]) -> bytes | BinaryIO:
     try:
         try:
             with tree.directory(root, parts) as descriptor:
-                return _listing(descriptor)
+                return _render_listing(descriptor)
         except NotADirectoryError:
             with tree.directory(root, parts[:-1]) as parent:
                 return tree.open_file(parts[-1], parent)
@@ -38,7 +38,7 @@ async def read(file: BinaryIO) -> AsyncIterator[bytes]:
             yield chunk
 
 
-def _listing(directory: int) -> bytes:
+def _render_listing(directory: int) -> bytes:
     with os.scandir(tree.descriptor_path(directory)) as entries:
         names = sorted(os.fsencode(each.name) + b"/" * each.is_dir(follow_symlinks=False) for each in entries)
     import html  # Imported lazily: its table of entities takes half a megabyte.

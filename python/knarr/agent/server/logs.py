@@ -141,7 +141,7 @@ def last_lines(path: Path, lines: int) -> list[bytes]:
 
 
 class _LineFilter:
-    """Filters and formats lines for the response: times, since, limit."""
+    """Applies the options `timestamps`, `since` and `limit_bytes` to a log's lines."""
 
     def __init__(self, options: LogOptions) -> None:
         self._options = options
@@ -178,7 +178,7 @@ class _LineFilter:
 
 
 class Readers:
-    """The open logs of one namespace. They share one thread and one rate of checks."""
+    """The open logs of one namespace. They share one thread and one polling rate limit."""
 
     def __init__(self) -> None:
         self.disk = DiskQueue()
@@ -235,7 +235,7 @@ def _open_if_rotated(path: Path, file: BinaryIO) -> BinaryIO | None:
 
 
 def needs_rotation(path: Path, max_bytes: int, now: float) -> bool:
-    """Whether the log is full, and the runtime has finished the previous file, which a rotation compresses."""
+    """Whether the log is full and the previous file is safe to compress, because the runtime has flushed it."""
     renamed = (each for each in path.parent.glob(f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
     return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)
 

@@ -33,7 +33,7 @@ _VOLUME_METRICS = {
 class PodUsage:
     pod: Mapping[str, Any]
     containers: Sequence[tuple[Container, ContainerStats]]
-    sandbox: str = ""  # its id
+    sandbox: str = ""  # the sandbox's id
     cgroup: str = ""
     counters: Mapping[str, CgroupCounters] = field(default_factory=dict)  # by container id
     interfaces: Sequence[InterfaceCounters] = ()  # Pods in the host's network have none.
@@ -121,7 +121,7 @@ def scrape_error(*, failed: bool) -> Family:
 
 
 def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, DiskIo]) -> list[Family]:
-    """/metrics/cadvisor: containers, the network of each pod, and the machine's disks (by their paths)."""
+    """Build /metrics/cadvisor for the containers, pod networks and disks. `disks` is keyed by device path."""
     found: dict[str, Family] = {}
 
     def add(name: str, type: Literal["counter", "gauge"], help: str, labels: Labels, value: float, at: int) -> None:
@@ -199,7 +199,7 @@ def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
 
 
 def slis(checks: int) -> list[Family]:
-    """/metrics/slis. checks: requests of /healthz, whose only check is that the agent responds."""
+    """Build /metrics/slis. `checks` counts the requests to /healthz, which always succeed."""
     labels = {"name": "ping", "type": "healthz"}
     last, total = [Sample(labels, 1)] if checks else [], [Sample({**labels, "status": "success"}, checks)]
     return [
@@ -209,7 +209,7 @@ def slis(checks: int) -> list[Family]:
 
 
 def volumes(by_pod: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Family]:
-    """The claims' part of /metrics, from entries of the stats summary. A claim with several pods appears once."""
+    """Build the claims' metrics from entries of the stats summary. A claim with several pods appears once."""
     entries = (entry for pod in by_pod.values() for entry in pod if "pvcRef" in entry)
     claims = {(entry["pvcRef"]["namespace"], entry["pvcRef"]["name"]): entry for entry in entries}
     return [

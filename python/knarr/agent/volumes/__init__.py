@@ -47,11 +47,11 @@ __all__ = [
 ACCOUNT_VOLUME_PREFIX, ACCOUNT_ENTRIES_MAX = "kube-api-access-", 100
 """The ServiceAccount's volume has a budget of its own, so that other volumes cannot block its token's renewal."""
 SMALL_VOLUME_BYTES = 16 << 10
-"""Up to this size a volume needs no room in its namespace's share, so that tokens are always renewed."""
+"""A volume up to this size does not count against its namespace's share, so that tokens are always renewed."""
 
 
 class MountLost(ConfigError):
-    """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
+    """A volume's source has disappeared since its setup. The message becomes a FailedMount Event."""
 
 
 def create_volume(volume: Mapping[str, Any], context: Context) -> Volume:
@@ -126,7 +126,7 @@ class PodVolumes:
                             await self.disk.run(made.setup)
             except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 if isinstance(failed := self._volumes.get(name), FilesVolume) and failed.has_files():
-                    self._ready.add(name)  # Use the files of an earlier agent, which may have had other limits.
+                    self._ready.add(name)  # Keep the files that an earlier agent wrote under other limits.
                 return str(error)
             self._ready.add(name)
             return None
@@ -225,9 +225,9 @@ class PodVolumes:
             host = root = root_of(mount["name"])
             part = wanted_subpath(mount, variables)
             if part:
-                place = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
+                mount_point = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
                 try:
-                    host = subpath.bind(root, part, place) if self._context.mounts else root / part
+                    host = subpath.bind(root, part, mount_point) if self._context.mounts else root / part
                 except (VolumeError, OSError) as error:
                     where = f'volumeMount "{mount["name"]}" of container "{container["name"]}"'
                     raise ConfigError(f"failed to prepare subPath for {where}: {error}") from None

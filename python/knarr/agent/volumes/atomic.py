@@ -26,7 +26,7 @@ DATA = "..data"
 NAME_BYTES_MAX = 255
 DIRECTORY_MODE = 0o755
 MOUNT_POINT_MODE = 0o1000
-"""Marks a file that exists only to be mounted on. No key can have the sticky bit."""
+"""The sticky bit marks a file that is only a mount point. The file of a key can never have that bit."""
 
 
 def check_paths(payload: Mapping[str, File]) -> None:

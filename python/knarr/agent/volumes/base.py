@@ -50,7 +50,7 @@ class Budget:
             raise VolumeError(f"the pod has more than {self._entries_max} files and directories from API objects")
 
     def file(self, data: bytes, mode: int) -> File:
-        """A file that counts against the budget. Raises VolumeError."""
+        """Create a File, and charge it to the budget. Raises VolumeError."""
         self.count(1)
         self._left -= len(data) + self.BYTES_PER_FILE
         if self._left < 0:
@@ -86,9 +86,9 @@ class Context:
     sources: Callable[[], Sources]
     token: TokenSource
     volume_of: VolumeLookup = _no_volume
-    volumes_dir: Path | None = None  # The local volumes if `local` is None; a child of the data directory.
+    volumes_dir: Path | None = None  # a child of the data directory with the local volumes; `local` overrides it
     mounts: bool = True  # whether this process may mount
-    files: bool = True  # whether files are needed at all
+    files: bool = True  # False on a hollow node, which writes no files
     warn: Callable[[str, str], None] = lambda _reason, _message: None
     is_in_use: Callable[[str], bool] = lambda _claim: False  # whether another running pod has the claim
     inform: Callable[[str, str], None] = lambda _reason, _message: None
@@ -102,7 +102,7 @@ class Context:
         return None if value is None else int(value)
 
     def has_started(self) -> bool:
-        """Whether a container has been prepared, so the volumes were complete once and now belong to the pod."""
+        """Whether a container has been prepared, which means that all volumes were set up and may be in use."""
         return (self.pod_dir / "containers").exists()
 
     def directory(self, plugin: str, volume: str) -> Path:
@@ -132,6 +132,6 @@ class Volume:
         return None
 
 
-def mode_of(item: Mapping[str, Any], default: int) -> int:
+def item_file_mode(item: Mapping[str, Any], default: int) -> int:
     mode = item.get("mode")
     return default if mode is None else int(mode)

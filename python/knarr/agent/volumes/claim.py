@@ -36,7 +36,7 @@ PROTECTIVE_OPTIONS = {
 are hints such as noatime, or options of a file system, which a bind mount ignores in Kubernetes too."""
 
 
-def _has_run(status: Mapping[str, Any]) -> bool:
+def _has_run_real_container(status: Mapping[str, Any]) -> bool:
     """Whether the pod has had a real container, which it gets only after all of its claims are mounted."""
     for each in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         previous = (each.get("lastState") or {}).get("terminated") or {}
@@ -112,7 +112,7 @@ class Claim(Volume):
         return {**measured, "pvcRef": reference} if measured else {}
 
     def group(self) -> int | None:
-        """The group that the PersistentVolume gives to the processes of its pods."""
+        """Return the supplemental group in the PersistentVolume's annotation, or None."""
         text = (self._volume.get("metadata", {}).get("annotations") or {}).get(GROUP_ANNOTATION, "")
         return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) <= UID_MAX else None
 
@@ -180,7 +180,7 @@ class Claim(Volume):
     def _setup_local(self) -> None:
         context = self._context
         # Earlier releases kept no record, but a pod that has run shows that its volumes existed.
-        self._resolve_local_path(was_created=_has_run(context.pod.get("status") or {}))
+        self._resolve_local_path(was_created=_has_run_real_container(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
             return  # Skip fsGroup: a reader or second pod, such as a backup, must not change a live database's files.
         apply_fs_group_once(self.path.resolve(), context)

@@ -9,7 +9,7 @@ from itertools import chain
 from typing import Any
 
 from ..pods.env import Sources
-from .base import Budget, File, mode_of
+from .base import Budget, File, item_file_mode
 from .errors import VolumeError
 
 
@@ -51,7 +51,7 @@ def select_files(
         if key in encoded or key in texts:
             convert, text = (a2b_base64, encoded[key]) if key in encoded else (_encode, texts[key])
             data = budget.content((convert, text), partial(convert, text))
-            chosen[item["path"]] = budget.file(data, mode_of(item, default_mode))
+            chosen[item["path"]] = budget.file(data, item_file_mode(item, default_mode))
         elif not source.get("optional"):
             raise VolumeError(f"{missing}: {key}")
     return chosen

@@ -18,7 +18,7 @@ WRITE_THREADS, SCAN_THREADS = threads(2, "volume-files"), threads(2, "disk-usage
 
 
 def in_disk_thread(work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> asyncio.Future[T]:
-    """Run a blocking call whose duration depends on what a pod has written."""
+    """Run a blocking file operation in a thread that counts against the current namespace's share."""
     return asyncio.get_running_loop().run_in_executor(pool, work)
 
 
@@ -27,10 +27,10 @@ class DiskQueue:
     cancelled, so a late setup cannot mount something after the teardown."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def run(self, work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> T:
-        await self._turn.acquire()
+        await self._lock.acquire()
         running = in_disk_thread(work, pool)
-        running.add_done_callback(lambda _: self._turn.release())
+        running.add_done_callback(lambda _: self._lock.release())
         return await asyncio.shield(running)

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from ..pods.env import ConfigError, Sources, field_value, resource_value
-from .base import Budget, File, mode_of
+from .base import Budget, File, item_file_mode
 from .errors import VolumeError
 
 
@@ -29,5 +29,5 @@ def payload(
                 data = resource_value(pod, ref.get("containerName", ""), ref, sources).encode()
         except ConfigError as error:
             raise VolumeError(str(error)) from None
-        files[item["path"]] = budget.file(data, mode_of(item, default_mode))
+        files[item["path"]] = budget.file(data, item_file_mode(item, default_mode))
     return files

@@ -1,6 +1,6 @@
 """The errors of volumes and of their drivers."""
 
-_UNCERTAIN = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
+_UNKNOWN_OUTCOME_CODES = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
 
 
 class VolumeError(Exception):
@@ -17,4 +17,4 @@ class DriverError(VolumeError):
     @property
     def is_final(self) -> bool:
         """Whether the call has certainly failed. Otherwise the driver may have done the work, or still be doing it."""
-        return self.code not in _UNCERTAIN
+        return self.code not in _UNKNOWN_OUTCOME_CODES

@@ -55,7 +55,7 @@ class FilesVolume(Volume):
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
             mounts.mount_tmpfs(self.path, "mode=0755")
-        # Match kubelet's modes: all but ConfigMaps are on a tmpfs there, which has the sticky bit.
+        # Set the sticky bit except for ConfigMaps, to match kubelet, which puts the other kinds on a tmpfs.
         self.path.chmod(0o777 if self._kind == "configMap" else 0o1777)
         apply_fs_group(self.path, self._context.fs_group, read_only=True)
 

@@ -42,13 +42,13 @@ def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
     """Create the directories for nested mounts before the volume's files. This keeps them out of the versioned
     directories, whose removal would detach the mounts. Raises OSError."""
     for parts in reserved:
-        # A container that is added later may find a key's link there. `create_mount_point` resolves it.
+        # For a container added later, the path may already be a key's symlink. `create_mount_point` handles that.
         with suppress(NotADirectoryError):
             tree.make_directories(volume, parts, DIRECTORY_MODE)
 
 
 def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | None]]]:
-    """Map each mount's container path to the mounts directly inside it. The runtime's own have no source."""
+    """Map each mount's container path to the mounts directly inside it. RUNTIME_FILES have no source."""
     sources = dict.fromkeys(RUNTIME_FILES) | {mount.container_path: Path(mount.host_path) for mount in mounts}
     found: dict[str, list[tuple[Parts, Path | None]]] = {}
     for outer, inner, relative in _nested_paths(sources):

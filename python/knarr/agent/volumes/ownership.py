@@ -24,7 +24,7 @@ def apply_fs_group(path: Path, gid: int | None, read_only: bool) -> None:
 
 
 def apply_fs_group_once(root: Path, context: Context) -> None:
-    """Apply the fsGroup to a writable volume, unless a matching root allows skipping the walk. Raises OSError."""
+    """Apply the fsGroup to a writable volume, unless checking its root directory is enough. Raises OSError."""
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
     # A restart of the agent must not change the modes that a running database has chosen.
     root_suffices = policy == "OnRootMismatch" or context.has_started()

@@ -1,4 +1,4 @@
-"""mountPropagation: runtimes need the volume to be on a shared mount, which the data directory is only under systemd.
+"""Puts volumes with mountPropagation on a shared mount. Only under systemd are mounts shared by default.
 
 kubelet makes its whole directory a shared mount. Here only the volumes that need it get one, in the pod's directory, so
 that it ends with the pod.

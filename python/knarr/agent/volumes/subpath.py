@@ -1,4 +1,4 @@
-"""subPath: a part of a volume. It is fixed by a bind mount, so that the volume's owner cannot redirect it later.
+"""Pins a subPath with a bind mount, so that the pod cannot redirect it with a symlink later.
 
 The path is opened one component at a time, without following links and only below the volume. This is like openat2,
 for which the C library here has no wrapper. Then the opened directory is bind-mounted, so replacing a component by a
@@ -22,7 +22,7 @@ STEPS_MAX = 512
 
 
 def resolve(volume: Path, path: str) -> Path:
-    """The target of subPath. Links are read, and accepted if they stay in the volume. Raises VolumeError, OSError."""
+    """Resolve a subPath, following symlinks only within the volume. Raises VolumeError, OSError."""
     base = volume.resolve()
     outside = VolumeError(f"subpath {path!r} not within volume path {volume}")
     if "\0" in path:

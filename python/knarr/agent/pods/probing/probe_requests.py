@@ -34,7 +34,7 @@ class ProbeResult(NamedTuple):
 
 
 class _LimitedReader(asyncio.Protocol):
-    """Takes over a connection, and closes it after the first RESPONSE_BYTES_MAX."""
+    """Wraps a connection's protocol, and aborts the connection after RESPONSE_BYTES_MAX bytes."""
 
     def __init__(self, transport: asyncio.Transport, protocol: asyncio.Protocol) -> None:
         self._transport, self._protocol, self._left = transport, protocol, RESPONSE_BYTES_MAX
@@ -55,7 +55,7 @@ def exec_output(result: ExecResult) -> str:
 
 
 def target_host(action: Mapping[str, Any], pod_ip: str) -> str:
-    """Return the action's host or the pod's IP. Raises ValueError without either: localhost would be the node."""
+    """Return the action's host or the pod's IP. Raises ValueError instead of probing the node's localhost."""
     if host := action.get("host") or pod_ip:
         return str(host)
     raise ValueError("the pod has no IP address")
@@ -118,8 +118,8 @@ def _connector_factory() -> Callable[[], Any]:
 
 
 async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: float, agent: str) -> ProbeResult:
-    """Status codes 200 to 399 are a success. Redirects are followed on the same host; a redirect to another host
-    results in a warning."""
+    """Send a GET, and succeed on status 200 to 399. Redirects are followed on the same host; a redirect to another
+    host results in a warning."""
     import aiohttp
     from yarl import URL
 
@@ -194,7 +194,7 @@ async def _connect(address: str, port: int) -> ProbeResult:
 
 
 async def grpc_health(host: str, port: int, service: str, seconds: float) -> ProbeResult:
-    """grpc.health.v1.Health/Check: HealthCheckRequest{service = 1}, HealthCheckResponse{status = 1}, SERVING is 1."""
+    """Call grpc.health.v1.Health/Check. The probe succeeds if the response's status (field 1) is SERVING (1)."""
     import grpc
     import grpc.aio
     from google.protobuf.wrappers_pb2 import StringValue

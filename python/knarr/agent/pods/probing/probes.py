@@ -39,7 +39,7 @@ RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
 """The delay after a failed readiness probe of an unready container. It doubles up to the period."""
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
-"""The rate limit charges one extra probe per this many bytes of spec, and of exec command and output."""
+"""For the rate limit, this many bytes of spec (or of exec command and output) count as one more probe."""
 COMMAND_BYTES_MAX = 256 << 10
 KINDS = ("startup", "readiness", "liveness")
 

@@ -66,7 +66,7 @@ def docker_cgroup_parent(driver: CgroupDriver, path: str) -> str:
 
 @dataclass(frozen=True)
 class Machine:
-    """The settings of this machine that requests need."""
+    """The host's settings that go into requests to Docker."""
 
     oom_score_min: int = -1000  # A lower score is not permitted.
     log_bytes: int = 10 << 20  # the size at which Docker rotates a log
@@ -74,7 +74,7 @@ class Machine:
 
 
 def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine: Machine) -> Document:
-    """The request that creates a sandbox. cgroup_parent: "" for Docker's own."""
+    """Build the request that creates a sandbox. An empty `cgroup_parent` selects Docker's default."""
     facts = {key: getattr(spec, key) for key in ("name", "namespace", "uid", "attempt")}
     shared = spec.namespaces
     return {

@@ -1,4 +1,4 @@
-"""Runs the CNI plugins for a sandbox, which a CRI runtime does itself.
+"""Runs the CNI plugins for a sandbox, because Docker, unlike a CRI runtime, does not.
 
 Source: CNI specification 0.4.0: a plugin is a program that gets its configuration on standard input, and its task in
 the environment. Each one gets the result of the one before.
@@ -33,7 +33,7 @@ class Plugins:
     results_dir: Path  # has a record for each connected sandbox
 
     def configured(self) -> bool:
-        """Whether there is a network to join."""
+        """Whether a CNI network configuration exists."""
         return any(self.conf_dir.glob("*.conflist"))
 
     async def add(self, sandbox_id: str, spec: SandboxSpec, namespace: str) -> None:
@@ -54,7 +54,7 @@ class Plugins:
         path = self.results_dir / f"{sandbox_id}.json"
         if not path.exists():
             return
-        # A power cut may have emptied the record. It also cleared the host ports, and the id alone frees the address.
+        # If a power cut emptied the record, the sandbox id is enough: the reboot has already cleared the host ports.
         record = read_state(path) or {"network": self._read_network_config(), "ports": [], "arguments": ""}
         await self._run("DEL", sandbox_id, record, LINK, namespace)
         path.unlink(missing_ok=True)

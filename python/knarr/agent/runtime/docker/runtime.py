@@ -1,4 +1,4 @@
-"""Pods on Docker Engine: does with the Engine's API what a CRI runtime does with sandboxes and containers.
+"""Runs pods on Docker Engine, by implementing the CRI's sandboxes and containers with the Engine's API.
 
 Only containers with this runtime's label are seen, stopped or removed. Images that others have pulled or built count as
 pinned, so the node never removes them to free its disk.
@@ -73,12 +73,12 @@ class DockerRuntime:
     ) -> None:
         self._engine, self._plugins, self._pause = engine, plugins, pause
         self._mirrors, self._machine = mirrors, machine
-        self._pulled = folder / "pulled.json"
+        self._pulled_ids_file = folder / "pulled.json"
         self._streams = StreamingServer()
         self._releasing = asyncio.Lock()
         self._info: Mapping[str, Any] = {}
         self._references: dict[str, str] = {}
-        self._cpu: dict[str, tuple[int, int]] = {}
+        self._cpu_samples: dict[str, tuple[int, int]] = {}
 
     async def info(self) -> RuntimeInfo:
         version = await self._engine.call("GET", "/version", timeout_seconds=INFO_SECONDS)
@@ -183,7 +183,7 @@ class DockerRuntime:
         """Remove a container and the anonymous volumes that its image declares."""
         if await self._inspect(container_id, missing_ok=True) is not None:
             await self._call_ignoring_gone("DELETE", f"/containers/{container_id}", {"v": "1", "force": "1"})
-        self._cpu.pop(container_id, None)
+        self._cpu_samples.pop(container_id, None)
 
     async def container(self, container_id: str) -> Container:
         found = await self._inspect(container_id)
@@ -360,8 +360,8 @@ class DockerRuntime:
         cpu, details = found["cpu_stats"]["cpu_usage"]["total_usage"], memory.get("stats") or {}
         if not memory.get("usage"):
             return None
-        before, used = self._cpu.get(listed["Id"], (now, cpu))
-        self._cpu[listed["Id"]] = (now, cpu)
+        before, used = self._cpu_samples.get(listed["Id"], (now, cpu))
+        self._cpu_samples[listed["Id"]] = (now, cpu)
         idle = details.get("total_inactive_file", details.get("inactive_file", 0))
         return ContainerStats(
             id=listed["Id"],
@@ -386,7 +386,7 @@ class DockerRuntime:
         return [convert.image(each, each["Id"] not in own) for each in await self._engine.call("GET", "/images/json")]
 
     def _pulled_image_ids(self) -> set[str]:
-        return set(read_state(self._pulled) or ())
+        return set(read_state(self._pulled_ids_file) or ())
 
     async def _image_reference(self, image_id: str) -> str:
         """Return an image's repository digest, or its id if it has none."""
@@ -407,8 +407,8 @@ class DockerRuntime:
             raise ImagePullError(f"Docker pulled {reference}, but does not have it")
         if before is None or before.id != found.id:
             await self._engine.flush_images()
-            self._pulled.parent.mkdir(parents=True, exist_ok=True)
-            write_atomic(self._pulled, json.dumps(sorted({*self._pulled_image_ids(), found.id})).encode())
+            self._pulled_ids_file.parent.mkdir(parents=True, exist_ok=True)
+            write_atomic(self._pulled_ids_file, json.dumps(sorted({*self._pulled_image_ids(), found.id})).encode())
         self._references.pop(found.id, None)
         return found.id
 
@@ -441,7 +441,7 @@ class DockerRuntime:
             return
         for name in found.tags or (found.id,):
             await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
-        write_atomic(self._pulled, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
+        write_atomic(self._pulled_ids_file, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
 
     async def image_filesystem(self) -> Filesystem | None:
         folder = (await self._engine.call("GET", "/info"))["DockerRootDir"]

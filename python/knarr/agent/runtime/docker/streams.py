@@ -1,6 +1,6 @@
 """Serves exec, attach and port-forward over SPDY on a loopback port, as the streaming server of a CRI runtime does.
 
-    client ... node server --- bytes ---> Streams --- Engine.hijack ---> a process
+    client ... node server --- bytes ---> Session --- Engine.hijack ---> a process
                                                   --- a socket in the pod's network namespace ---> a port
 
 Every URL works once. Source: Kubernetes 1.34, pkg/kubelet/cri/streaming/remotecommand and portforward.
@@ -25,7 +25,7 @@ from .engine import STDERR, STDOUT, Connection
 log = logging.getLogger(__name__)
 
 URL_SECONDS = 60.0
-"""How long a URL waits for its client."""
+"""An unused URL expires after this time."""
 OPEN_SECONDS = 30.0
 """How long a client may take to open the streams that it has asked for."""
 CLOSE_SECONDS = 5.0

@@ -33,7 +33,7 @@ class Expansion:
         self._manager, self._context = manager, context
         self._claim, self._volume, self._read_only = claim, volume, read_only
         self._size_bytes = 0  # the size on this node
-        self._rejected_online = False
+        self._online_expansion_rejected = False
 
     async def run(self, expand: Callable[[int], Awaitable[None]]) -> None:
         """Call `expand(bytes)` if the claim has grown, and update its status. Raises ApiError, VolumeError."""
@@ -46,7 +46,11 @@ class Expansion:
             status.get("allocatedResources") or (await client.get(PERSISTENT_VOLUMES, self._volume))["spec"]["capacity"]
         )
         size_bytes = whole(amount(size, "storage"))
-        if size_bytes <= self._size_bytes or self._rejected_online or not _needs_node_expansion(claim, size_bytes):
+        if (
+            size_bytes <= self._size_bytes
+            or self._online_expansion_rejected
+            or not _needs_node_expansion(claim, size_bytes)
+        ):
             return
         subject = f'for volume "{self._volume}"'
         if self._read_only:
@@ -54,7 +58,7 @@ class Expansion:
             self._context.warn("FileSystemResizeFailed", text)
             return
         if _resize_status(claim) == "NodeResizePending":
-            claim = await self._update(claim, allocatedResourceStatuses={"storage": "NodeResizeInProgress"})
+            claim = await self._patch_claim_status(claim, allocatedResourceStatuses={"storage": "NodeResizeInProgress"})
         try:
             await expand(size_bytes)
         except DriverError as error:
@@ -62,7 +66,7 @@ class Expansion:
             return
         if reported < size_bytes:
             done = {"capacity": {"storage": size["storage"]}, "allocatedResourceStatuses": {"storage": None}}
-            await self._update(claim, conditions=_conditions_except(claim, *_CONDITIONS) or None, **done)
+            await self._patch_claim_status(claim, conditions=_conditions_except(claim, *_CONDITIONS) or None, **done)
         self._size_bytes = size_bytes
         text = f"MountVolume.NodeExpandVolume succeeded {subject} {self._manager.node_name}"
         self._context.inform("FileSystemResizeSuccessful", text)
@@ -81,13 +85,13 @@ class Expansion:
             is_superseded = has_failed and requested != size_bytes
             stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE or is_superseded else _resize_status(claim)
             conditions = [*_conditions_except(claim, "NodeResizeError"), condition]
-            await self._update(claim, conditions=conditions, allocatedResourceStatuses={"storage": stage})
+            await self._patch_claim_status(claim, conditions=conditions, allocatedResourceStatuses={"storage": stage})
         if error.code != "FailedPrecondition":
             raise VolumeError(f"NodeExpandVolume failed: {error}")
-        self._rejected_online = True  # the driver cannot expand a volume in use; the next pod tries again
+        self._online_expansion_rejected = True  # the driver cannot expand a volume in use; the next pod tries again
         self._context.warn("VolumeResizeFailed", f'NodeExpandVolume failed for volume "{self._volume}" : {error}')
 
-    async def _update(self, claim: Mapping[str, Any], **status: Any) -> dict[str, Any]:
+    async def _patch_claim_status(self, claim: Mapping[str, Any], **status: Any) -> dict[str, Any]:
         metadata = claim["metadata"]
         body = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
         return await self._manager.client.patch(

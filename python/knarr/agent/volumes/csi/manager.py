@@ -47,7 +47,7 @@ class CsiManager:
         self.client, self.node_name, self.root = client, node_name, root
         self._pods_dir = pods_dir
         self._records = {record.key: record for record in records.read_all(pods_dir)}
-        self._awaited: dict[str, set[str]] = {}  # by pod uid: the volumes that it has asked to be attached
+        self._pod_attachments: dict[str, set[str]] = {}  # the attachments that each pod has requested, by uid
         self._staged: set[Path] = set()  # the staging paths for which NodeStageVolume has succeeded
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self._operations = TaskSet("csi")
@@ -97,7 +97,7 @@ class CsiManager:
 
     def _volumes_in_use(self) -> list[str]:
         recorded = {unique_name(*record.volume) for record in self._records.values() if record.attached}
-        return sorted(recorded.union(*self._awaited.values()))
+        return sorted(recorded.union(*self._pod_attachments.values()))
 
     async def _report_volumes_in_use(self) -> None:
         async with self._reporting:
@@ -120,7 +120,7 @@ class CsiManager:
         """Wait until the volume is attached, and return its publish context. It stays attached until `release`. Raises
         VolumeError."""
         name = unique_name(*record.volume)
-        self._awaited.setdefault(record.pod_uid, set()).add(name)
+        self._pod_attachments.setdefault(record.pod_uid, set()).add(name)
 
         def is_listed() -> bool:
             return any(entry["name"] == name for entry in self._node_status_list("volumesAttached"))
@@ -143,13 +143,13 @@ class CsiManager:
         await self.exclusively(record, partial(self._publish, record, driver, stage, publish))
 
     def has_volumes(self, pod_uid: str) -> bool:
-        return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._records_of(pod_uid))
+        return pod_uid in self._pod_attachments or pod_uid in self._running.values() or bool(self._records_of(pod_uid))
 
     async def release(self, pod_uid: str) -> None:
         """Unpublish and unstage the volumes of a pod whose containers have ended. Raises VolumeError, OSError."""
         if running := [task for task, uid in self._running.items() if uid == pod_uid]:
             await asyncio.wait(running)
-        self._awaited.pop(pod_uid, None)
+        self._pod_attachments.pop(pod_uid, None)
         self._usage_changed.set()
         for directory in ("volume-subpaths", "volume-shared"):  # these bind mounts would keep the devices busy
             await in_disk_thread(partial(mounts.unmount_below, self._pods_dir / pod_uid / directory))

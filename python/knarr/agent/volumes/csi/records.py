@@ -1,4 +1,4 @@
-"""Where CSI volumes are mounted, and the record from which an agent undoes that, even after a crash.
+"""The mount paths of CSI volumes, and the records that let the agent unmount them even after a crash.
 
 The layout is kubelet's. Below the root, which drivers know as /var/lib/kubelet:
 
@@ -35,7 +35,7 @@ DIRECTORY_MODE = 0o750
 
 @dataclass(frozen=True)
 class Record:
-    """One volume of one pod. It may be staged if `staging` exists."""
+    """One CSI volume of one pod. If the directory `staging` exists, the driver may have staged the volume."""
 
     pod_uid: str
     name: str  # the name of the PersistentVolume or of the inline volume

@@ -64,7 +64,7 @@ class Registry:
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:
-        """Register and withdraw drivers as sockets come and go. announced: the API may list an earlier run's."""
+        """Register and withdraw drivers as sockets come and go. announced: the API may list old drivers."""
         tasks = TaskSet("csi-registration")
         known: dict[Socket, asyncio.Task[None]] = {}
         self._registered.clear()
@@ -78,8 +78,8 @@ class Registry:
                         known.pop(socket).cancel()
                         self._is_stale |= self._registered.pop(socket, None) is not None
                 for socket in found - known.keys():
-                    known[socket] = tasks.spawn(self._keep_registering(socket), socket.path.name)
-                # The first pause lets drivers that are still there register again before they would be withdrawn.
+                    known[socket] = tasks.spawn(self._register_with_retries(socket), socket.path.name)
+                # Sleep before withdrawing, so that running drivers can register again after an agent restart.
                 await asyncio.sleep(SCAN_SECONDS)
                 if self._is_stale:
                     await self._withdraw_stale_drivers()
@@ -94,7 +94,7 @@ class Registry:
         except (ApiError, VolumeError) as error:
             log.warning("could not update the node's list of CSI drivers", extra={"error": error})
 
-    async def _keep_registering(self, socket: Socket) -> None:
+    async def _register_with_retries(self, socket: Socket) -> None:
         backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
         while True:
             try:

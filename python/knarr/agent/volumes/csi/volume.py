@@ -47,7 +47,7 @@ class CsiVolume(Volume):
         self.path = records.target_path(self._manager.root, self._uid, name, self.is_block)
         self.read_only, self.managed = read_only, False
         self._expansion = Expansion(self._manager, claim, name, read_only, context)
-        self._settings: Mapping[str, Any] = {}
+        self._driver_spec: Mapping[str, Any] = {}
         self._capabilities: frozenset[str] = frozenset()
         self._record: Record | None = None
         self._prepared = self._in_use = False
@@ -63,13 +63,13 @@ class CsiVolume(Volume):
 
     async def fetch(self, budget: Budget) -> None:
         try:
-            if self._record is None or self._settings.get("requiresRepublish"):
+            if self._record is None or self._driver_spec.get("requiresRepublish"):
                 await self._publish()
             if self._claim and "EXPAND_VOLUME" in self._capabilities:
                 await self._expansion.run(self._expand)
         except ApiError as error:
             raise VolumeError(str(error)) from None
-        if self._settings.get("requiresRepublish") or (self._claim and "EXPAND_VOLUME" in self._capabilities):
+        if self._driver_spec.get("requiresRepublish") or (self._claim and "EXPAND_VOLUME" in self._capabilities):
             self._refresh_at = time.time() + REFRESH_SECONDS
 
     def setup(self) -> None:
@@ -93,10 +93,10 @@ class CsiVolume(Volume):
     async def _publish(self) -> None:
         manager, name, handle = self._manager, self._source["driver"], self._source["volumeHandle"]
         driver = await manager.driver(name)
-        self._settings = await self._driver_settings(name)
+        self._driver_spec = await self._read_driver_spec(name)
         self._capabilities = await driver.capabilities()
         staging = records.staging_path(manager.root, name, handle, self._name, self.is_block) if self._claim else None
-        attached = bool(self._claim) and self._settings.get("attachRequired") is not False
+        attached = bool(self._claim) and self._driver_spec.get("attachRequired") is not False
         record = self._record or Record(self._uid, self._name, name, handle, self.path, staging, attached)
         common = {
             "volume_id": handle,
@@ -131,7 +131,7 @@ class CsiVolume(Volume):
         }
         await self._manager.exclusively(self._record, lambda: driver.call("NodeExpandVolume", **request))
 
-    async def _driver_settings(self, name: str) -> Mapping[str, Any]:
+    async def _read_driver_spec(self, name: str) -> Mapping[str, Any]:
         """The spec of the CSIDriver object, which is optional for persistent volumes."""
         try:
             settings: Mapping[str, Any] = (await self._manager.client.get(CSI_DRIVERS, name))["spec"]
@@ -158,7 +158,7 @@ class CsiVolume(Volume):
 
     def _applies_fs_group(self) -> bool:
         """Whether the agent must apply the pod's fsGroup to the files."""
-        policy = self._settings.get("fsGroupPolicy")
+        policy = self._driver_spec.get("fsGroupPolicy")
         if self._context.fs_group is None or self.read_only or policy == "None":
             return False
         exclusive = bool(self._source.get("fsType") and _SINGLE_NODE_MODES.keys() & self._spec["accessModes"])
@@ -179,7 +179,7 @@ class CsiVolume(Volume):
             raise VolumeError(f"{where} has a value that is not valid UTF-8") from None
 
     def _pod_info(self) -> dict[str, str]:
-        if not self._settings.get("podInfoOnMount"):
+        if not self._driver_spec.get("podInfoOnMount"):
             return {}
         pod = self._context.pod
         return {
@@ -190,7 +190,7 @@ class CsiVolume(Volume):
 
     async def _token_attributes(self) -> dict[str, str]:
         tokens = {}
-        for request in self._settings.get("tokenRequests") or ():
+        for request in self._driver_spec.get("tokenRequests") or ():
             audience = request.get("audience") or ""
             token = await self._context.token(audience, request.get("expirationSeconds") or TOKEN_SECONDS)
             claims = json.loads(urlsafe_b64decode(token.value.split(".")[1] + "=="))
