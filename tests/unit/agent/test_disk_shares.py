@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.agent.node.disk_shares import CLEANUP_ANNOTATION, DiskShares
-from knarr.agent.node.pressure import CRITICAL_PRIORITY, Observation
+from knarr.agent.node.pressure import CRITICAL_PRIORITY, Observation, Usage
 from knarr.agent.runtime import Image
 
 from tests.cluster.agent.node import NODE, TestNode
@@ -337,3 +337,20 @@ async def test_memory_is_reclaimed_from_a_hog_with_small_pods_of_high_priority(t
         node.agent.runtime.stats = AsyncMock(return_value=stats)
         assert await evicted(node) == ["hog"]
         await node.api.until(lambda: node.api.get("pods", "p2", "hog")["status"]["phase"] == "Failed")
+
+
+@pytest.mark.parametrize("signal", ["memory.available", "pid.available"])
+@pytest.mark.parametrize(("percent", "lingers"), [(50, False), (1, True)])
+async def test_pressure_ends_with_the_shortage_if_a_hog_was_evicted(tmp_path, signal, percent, lingers):
+    async with TestNode(tmp_path, "hollow", eviction_hard={signal: "10%"}) as node:
+        await start(node, "a", 0)
+        keeper, memory = node.agent.keeper, {"c": node.agent.node.machine.memory * percent // 100}
+        seen = {signal: Observation(0, 100), "imagefs.available": Observation(100, 100)}
+        keeper._measure_signals = AsyncMock(return_value=seen)
+        keeper._memory_and_pid_usage = lambda worker, _: Usage(worker.pod, memory, processes=percent)
+        assert await evicted(node) == ["a"]
+        await keeper.check()
+        assert keeper.pressures.now
+        seen[signal] = Observation(50, 100)
+        await keeper.check()
+        assert bool(keeper.pressures.now) == lingers

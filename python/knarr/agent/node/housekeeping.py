@@ -153,7 +153,7 @@ class Housekeeper:
     ) -> None:
         name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
-        namespaces = pressure.NamespaceUsage()
+        namespaces, hogs = pressure.NamespaceUsage(), set[str]()
         if pressure.is_disk_signal(signal):
             if await self.remove_garbage() and not self._pressure_signals(await self._measure_signals()):
                 return
@@ -174,14 +174,17 @@ class Housekeeper:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for_pods = unreserved_resources(self._node.machine, self._config)["memory"]
             victims = pressure.select_memory_victims(usages, for_pods)
+            hogs = set(pressure.memory_hogs(usages, for_pods))
         else:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for usage in usages:
                 namespaces.used[usage.namespace] += usage.processes
+            hogs = namespaces.hogs(capacity)
             victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
         if victims:
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
+            self.pressures.record_eviction(signal, of_hog=worker.namespace in hogs)
             return
         log.warning("no pod to evict", extra={"resource": name})
         for namespace, _ in namespaces.used.most_common(1):

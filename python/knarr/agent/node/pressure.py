@@ -129,13 +129,18 @@ def rank_for_eviction(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     return sorted(pods, key=order)
 
 
-def select_memory_victims(pods: Sequence[Usage], capacity: int) -> list[Usage]:
-    """Return the eviction candidates. Among the pods above their requests, those of the largest hog come first. No
-    namespace is spared, because the kernel's OOM killer would act instead."""
+def memory_hogs(pods: Sequence[Usage], capacity: int) -> dict[str, int]:
+    """Return the namespaces that are far above their memory requests, each with its excess in bytes."""
     excess = Counter[str]()
     for usage in pods:
         excess[usage.namespace] += max(usage.beyond_request(MEMORY), 0)
-    hogs = {name: size for name, size in excess.items() if size >= capacity * HOG_FRACTION and name != SYSTEM_NAMESPACE}
+    return {name: size for name, size in excess.items() if size >= capacity * HOG_FRACTION and name != SYSTEM_NAMESPACE}
+
+
+def select_memory_victims(pods: Sequence[Usage], capacity: int) -> list[Usage]:
+    """Return the eviction candidates. Among the pods above their requests, those of the largest hog come first. No
+    namespace is spared, because the kernel's OOM killer would act instead."""
+    hogs = memory_hogs(pods, capacity)
     victims = (usage for usage in rank_for_eviction(MEMORY, pods) if not is_critical(usage.pod))
     return sorted(victims, key=lambda usage: -hogs.get(usage.namespace, 0) if usage.beyond_request(MEMORY) > 0 else 0)
 
@@ -233,15 +238,23 @@ def has_storage_limit(pod: Mapping[str, Any]) -> bool:
 
 
 class Pressures:
-    """The pressure conditions of the node. Each is reported for five more minutes after it has ended."""
+    """The pressure conditions of the node. Each outlasts its shortage by five minutes, unless a hog caused it."""
 
     def __init__(self) -> None:
         self._seen: dict[str, float] = {}
+        self._caused_by_hog: dict[str, bool] = {}  # by condition
         self.now: tuple[str, ...] = ()
+
+    def record_eviction(self, signal: str, of_hog: bool) -> None:
+        self._caused_by_hog[condition_for_signal(signal)] = of_hog
 
     def observe(self, signals: Iterable[str], now: float) -> bool:
         """Record the signals that are below their thresholds. Returns whether the conditions changed. now: seconds."""
-        self._seen |= dict.fromkeys(map(condition_for_signal, signals), now)
+        current = dict.fromkeys(map(condition_for_signal, signals), now)
+        for name in self._seen.keys() - current.keys():
+            if self._caused_by_hog.pop(name, False):
+                del self._seen[name]
+        self._seen |= current
         self._seen = {name: at for name, at in self._seen.items() if now - at < TRANSITION_SECONDS}
         before, self.now = self.now, tuple(sorted(self._seen))
         return before != self.now
