@@ -13,11 +13,12 @@ import pytest
 
 from tests.chaos.history import Watched, Written, catch_up
 from tests.chaos.server import MAPS, Server, Watcher, Writer
-from tests.support.polling import DEADLINE_SECONDS
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 WRITERS, WATCHERS = 6, 2
 # seconds of load between a start and the next kill
 LOAD_MIN, LOAD_MAX = 0.05, 0.5
+WRITES_PER_KILL = 20  # On a busy machine, the load lasts until this average is exceeded.
 
 
 @pytest.mark.parametrize("kills", [10, 100])
@@ -35,8 +36,9 @@ def test_nothing_acknowledged_is_lost_over_many_kills(
     try:
         for thread in (*writers, *watchers):
             thread.start()
-        for _ in range(kills):
+        for kill in range(1, kills + 1):
             time.sleep(draw.uniform(LOAD_MIN, LOAD_MAX))
+            wait_for_writes(writers, kill * WRITES_PER_KILL)
             server.kill()
             started = time.monotonic()
             server.start()
@@ -64,7 +66,12 @@ def test_nothing_acknowledged_is_lost_over_many_kills(
     for watcher in watchers:
         assert watcher.watched.check(written) == []
         assert watcher.watched.reconnects >= kills // 2
-    assert acknowledged > kills * 20, "too little load to prove anything"
+    assert acknowledged > kills * WRITES_PER_KILL, "too little load to prove anything"
+
+
+def wait_for_writes(writers: list[Writer], count: int) -> None:
+    """Wait until more than `count` writes are acknowledged, or a writer has failed."""
+    eventually(lambda: sum(each.writes for each in writers) > count or any(each.errors for each in writers))
 
 
 def settle(server: Server, writers: list[Writer], watchers: list[Watcher]) -> None:
